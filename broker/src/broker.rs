@@ -31,6 +31,7 @@ use ottla_link::Grant;
 use ottla_link::producer_ids::ProducerIds;
 use ottla_metadata::acl::AuthorizerOptions;
 use ottla_metadata::config;
+use ottla_metadata::election::may_lead;
 use ottla_metadata::features::SUPPORTED;
 use ottla_metadata::image::BrokerId;
 use ottla_metadata::internal_topics::{SHARE_GROUP_STATE, new_topic};
@@ -53,6 +54,8 @@ const CONTROLLED_SHUTDOWN_MAX: Duration = Duration::from_secs(30);
 /// leader, the producer goes there immediately. If the connection simply ended during a request, the producer would first have to
 /// ask for the leader.
 const FAREWELL: Duration = Duration::from_millis(100);
+/// How long a broker that may stop waits for the metadata that names the next leaders.
+const SUCCESSORS_WAIT_MAX: Duration = Duration::from_secs(5);
 /// How often it is looked whether clients are there still.
 const FAREWELL_LOOK: Duration = Duration::from_millis(10);
 /// A start that opens many logs, or checks large ones, says so often how far it is: at `/readyz`, and, one time in ten, in the log.
@@ -244,6 +247,11 @@ impl Broker {
         let image = self.context.image.current();
         if !image.brokers().any(|broker| broker.id != own && broker.is_eligible()) {
             return;
+        }
+        // The controller's permission to stop can overtake the entry that begins the shutdown and moves the leadership.
+        let deadline = tokio::time::Instant::now() + SUCCESSORS_WAIT_MAX;
+        while may_lead(&self.context.image.current(), own) && tokio::time::Instant::now() < deadline {
+            tokio::time::sleep(FAREWELL_LOOK).await;
         }
         let is_left = || self.context.connections.get().is_none_or(|limits| limits.open() == 0);
         let deadline = tokio::time::Instant::now() + FAREWELL;

@@ -307,6 +307,14 @@ mod tests {
     }
 
     #[test]
+    fn a_command_that_asks_for_tls_takes_no_listener_without_it() {
+        for protocol in [SecurityProtocol::Ssl, SecurityProtocol::SaslSsl] {
+            let access = Access { protocol, ..Access::new(&Flags::default()).unwrap() };
+            assert!(access.preferred().iter().copied().all(SecurityProtocol::uses_tls));
+        }
+    }
+
+    #[test]
     fn flags_say_what_is_spoken() {
         assert_eq!(Access::new(&Flags::default()).unwrap().protocol(), SecurityProtocol::Plaintext);
         let password = file("secret\n");

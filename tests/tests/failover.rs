@@ -66,15 +66,25 @@ impl Client {
 }
 
 fn start(topic: &str) -> Cluster {
-    let cluster = Cluster::start(3, &[]).unwrap();
+    // Otherwise the leadership returns to a restarted broker in the middle of the next round.
+    let cluster = Cluster::start(3, &[("auto.leader.rebalance.enable", "false")]).unwrap();
     cluster.create_topic(topic, 1, 3, &["min.insync.replicas=2"]).unwrap();
     whole(&cluster, topic);
     cluster
 }
 
+/// Waits until every broker names the same leader and three replicas in sync. Each of them applies the metadata at its own pace.
 fn whole(cluster: &Cluster, topic: &str) {
     eventually(LIMIT, "every replica in sync", || {
-        Ok((cluster.partition(topic, 0)?["isr"].as_array().map_or(0, Vec::len) == 3).then_some(()))
+        let mut leaders = Vec::new();
+        for node in &cluster.nodes {
+            let all = MetadataRequest { topics: None, ..Default::default() };
+            let answer = Client::connect(&node.kafka())?.call(&all, METADATA_VERSION)?;
+            let known = answer.topics.iter().find(|known| known.name.as_deref() == Some(topic));
+            let partition = known.and_then(|known| known.partitions.first());
+            leaders.push(partition.filter(|one| one.isr_nodes.len() == 3).map_or(-1, |one| one.leader_id));
+        }
+        Ok(leaders.iter().all(|leader| *leader >= 0 && *leader == leaders[0]).then_some(()))
     })
     .unwrap();
 }

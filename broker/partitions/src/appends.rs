@@ -175,6 +175,10 @@ impl Partition {
             return Ok(());
         }
         let mut state = self.lock();
+        // It may have become the leader while this request waited for the lock. A refusal could then name no leader at all.
+        if state.machine.is_leader() {
+            return Ok(());
+        }
         state.refused.note(records, Some(ErrorCode::NotLeaderOrFollower), self.shared.grant.now().ms);
         Err(Self::not_leader(&state))
     }

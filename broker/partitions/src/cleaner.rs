@@ -131,6 +131,7 @@ impl Cleaner {
     fn pass(&self, map: &mut OffsetMap, names: &Mutex<ByName>) -> bool {
         let Some((partition, first_dirty)) = self.choose(names) else { return false };
         let id = partition.id();
+        let log_dir = partition.log_dir();
         let outcome = self.compact(&partition, first_dirty, map);
         let mut progress = self.progress.lock();
         progress.at_work.remove(&id);
@@ -148,7 +149,7 @@ impl Cleaner {
             Ok(None) | Err(CompactionError::Superseded | CompactionError::Stopped) => return false,
             Err(CompactionError::Log(error)) if error.is_fatal() => {
                 // It may have left the log in between, or tell of the disk.
-                partition.note_fault(&error);
+                partition.note_fault(&log_dir, &error);
                 if error.can_be_opened_again() {
                     return false;
                 }

@@ -78,7 +78,10 @@ impl Partition {
     /// Brings all that was appended to the disk. Blocks: only on a blocking thread. False: the disk is full, and it is to be tried
     /// again.
     pub fn sync(&self) -> bool {
-        let begun = self.lock().log.as_deref_mut().map(Log::begin_flush);
+        let (log_dir, begun) = {
+            let mut state = self.lock();
+            (Arc::clone(&state.log_dir), state.log.as_deref_mut().map(Log::begin_flush))
+        };
         // Appends go on while the disk is at work.
         let synced = match begun {
             None => return true,
@@ -107,7 +110,7 @@ impl Partition {
                     Self::release_synced(&mut state, synced_end, &mut wakes);
                     self.step(&mut state, Input::Synced { synced_end }, &mut wakes);
                 }
-                Err(error) => self.broken(&mut state, &error, &mut wakes),
+                Err(error) => self.broken_in(&log_dir, &mut state, &error, &mut wakes),
             }
         }
         drop(state);

@@ -35,9 +35,10 @@ impl ReplicaManager {
         let epoch = image.broker(own).map(|broker| broker.epoch);
         // A log that could not be opened for a while, because the disk was full, has more to tell when it is.
         let is_told = |report: &ottla_metadata::image::LogReport| {
+            let has_news = |now: ReplicaLog| now.is_whole || report.is_unreadable() && now.log_end >= 0;
             report.broker == own
                 && Some(report.broker_epoch) == epoch
-                && (report.is_whole || !replica.report_log(partition).is_whole)
+                && (report.is_whole || !has_news(replica.report_log(partition)))
         };
         partition.compares_logs() && !partition.log_reports.iter().any(is_told)
     }
@@ -51,15 +52,25 @@ impl ReplicaManager {
             return None;
         }
         let report = replica.report_log(partition);
-        if !report.is_whole {
-            tracing::warn!(
-                topic = %replica.topic(), partition = id.index, log_end = report.log_end,
-                "this replica has lost records: it cannot lead until it has caught up. If no \
-                 other replica has them, 'ottla partition elect --unclean' continues without them"
-            );
+        if let Some(warning) = warning(&report) {
+            tracing::warn!(topic = %replica.topic(), partition = id.index, log_end = report.log_end, "{warning}");
         }
         Some(report)
     }
+}
+
+/// What the operator has to know about a log that keeps its replica from leading.
+fn warning(report: &ReplicaLog) -> Option<&'static str> {
+    if report.log_end < 0 {
+        return Some(
+            "this replica cannot lead because its log cannot be opened; its records may all be there. \
+             Fix the cause that an earlier error names, such as a file's permissions or a full disk",
+        );
+    }
+    (!report.is_whole).then_some(
+        "this replica has lost records: it cannot lead until it has caught up. If no \
+         other replica has them, 'ottla partition elect --unclean' continues without them",
+    )
 }
 
 impl Partition {
@@ -80,5 +91,22 @@ impl Partition {
             // A new log is empty, and the partition may never have had a record.
             is_whole: !state.is_short && (log_end > 0 || log_end == 0 && !partition.has_records),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unclean_election_is_only_advised_when_records_are_known_to_be_lost() {
+        let advises = |log_end, is_whole| {
+            warning(&ReplicaLog { log_end, is_whole, ..Default::default() })
+                .map(|text| text.contains("unclean"))
+        };
+        assert_eq!(
+            [advises(5, true), advises(-1, false), advises(0, false)],
+            [None, Some(false), Some(true)]
+        );
     }
 }

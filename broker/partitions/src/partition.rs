@@ -24,7 +24,7 @@ use super::delete_records::LowWatermarkWait;
 use super::durability::SyncWait;
 use super::moves::Moving;
 use super::refused::RefusedBatches;
-use super::replication::directory_updates::LOST;
+use super::replication::directory_updates::Absence;
 use super::rules::Rules;
 use super::shared::{Following, IsrProposal, LogDir, PartitionId, ReplicaShared};
 use super::upkeep::Checkpointed;
@@ -57,9 +57,8 @@ pub struct State {
     pub(super) unusable: Option<Checkpointed>,
     /// Where the log lies.
     pub log_dir: Arc<LogDir>,
-    /// The broker reports this replica to the controller as lost, so that another one leads. Either its log has been unusable for more than
-    /// a moment, or it was the leader and needs a new leader epoch.
-    is_lost: bool,
+    /// What the broker reports to the controller, so that another replica leads.
+    absence: Option<Absence>,
     /// The log from before a move to another directory, and where it lies: it goes once the checkpoints there name the partition.
     pub(super) leaving: Option<(Box<Log>, Arc<LogDir>)>,
     /// The log was found without records that it had, and has not caught up since.
@@ -136,7 +135,7 @@ impl Partition {
         let state = State {
             machine,
             unusable: checkpointed.filter(|_| log.is_none()),
-            is_lost: checkpointed.is_some() && log.is_none(),
+            absence: (checkpointed.is_some() && log.is_none()).then_some(Absence::Lost),
             leaving: None,
             log,
             log_dir,
@@ -329,7 +328,7 @@ impl Partition {
         }
         // A leader cannot continue in its epoch, even if it is back in a moment: another replica may as well lead now.
         if !is_directory_lost && (!is_to_resume || state.machine.is_leader()) {
-            state.is_lost = true;
+            state.absence = Some(if is_to_resume { Absence::Interrupted } else { Absence::Lost });
             self.shared.placement_changed.notify_one();
         }
         self.shared.counters.partitions_failed.add(1);
@@ -365,13 +364,12 @@ impl Partition {
             self.step(&mut state, Input::Assigned(assignment), &mut wakes);
             self.sync_rest(&state);
             // A replica that is back does not lead in an epoch that it has given up. The controller raises the epoch when it hears that
-            // the replica is lost, and lets it lead again when it hears that it is not.
+            // the replica is absent, and lets it lead again when it hears that it is not.
             let is_named = partition.leader == Some(self.shared.options.broker_id.into());
-            let is_lost = is_named && !state.machine.is_leader();
-            // The controller may have heard that the replica is lost after it was back.
-            let is_thought_lost =
-                !is_lost && partition.directory(self.shared.options.broker_id.into()) == LOST;
-            if std::mem::replace(&mut state.is_lost, is_lost) != is_lost || is_thought_lost {
+            let absence = (is_named && !state.machine.is_leader()).then_some(Absence::Interrupted);
+            // The controller may have heard that the replica is absent after it was back.
+            let known = Absence::of(partition.directory(self.shared.options.broker_id.into()));
+            if std::mem::replace(&mut state.absence, absence) != absence || known != absence {
                 self.shared.placement_changed.notify_one();
             }
         }
@@ -410,14 +408,14 @@ impl Partition {
         }
     }
 
-    /// The log does not come back soon, if at all: somebody else is to lead.
-    pub(super) fn give_up_place(&self) {
-        self.state.lock().is_lost = true;
+    /// The log is not back: somebody else is to lead.
+    pub(super) fn give_up_place(&self, absence: Absence) {
+        let mut state = self.state.lock();
+        state.absence = state.absence.max(Some(absence));
     }
 
-    /// Whether the controller is to take this replica for lost, although its directory works.
-    pub fn is_lost(&self) -> bool {
-        self.state.lock().is_lost
+    pub(crate) fn absence(&self) -> Option<Absence> {
+        self.state.lock().absence
     }
 
     /// The replica is removed: nobody can find it any more, and all waiting requests get an error. Returns what is on disk.

@@ -12,6 +12,7 @@ use ottla_test_images::{TOPIC, image, image_of, image_that_asks};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::records::{BatchBuilder, BatchOptions, EndTransaction, Marker, end_transaction_marker};
 
+use super::replication::directory_updates::Absence;
 use super::*;
 
 fn batch() -> Bytes {
@@ -503,10 +504,14 @@ fn a_log_that_lost_a_file_comes_back_with_it() {
         assert!(partition.lock().log.is_none() && !partition.log_dir().is_offline());
         std::fs::rename(&aside, &data).unwrap();
         manager.bring_back();
-        assert!(partition.lock().log.is_some() && !partition.is_leader() && partition.is_lost());
+        assert!(
+            partition.lock().log.is_some()
+                && !partition.is_leader()
+                && partition.absence() == Some(Absence::Interrupted)
+        );
         let epoch = 6 + i32::try_from(round).unwrap() * 2;
         led(&manager, &[1], -1, epoch);
-        assert!(!partition.is_lost(), "the broker reports that the replica is back");
+        assert!(partition.absence().is_none(), "the broker reports that the replica is back");
         led(&manager, &[1], 1, epoch + 1);
         assert!(partition.is_leader());
     }
@@ -517,7 +522,9 @@ fn a_log_that_lost_a_file_comes_back_with_it() {
     std::fs::remove_file(&data).unwrap();
     append().unwrap_err();
     manager.bring_back();
-    assert!(partition.lock().log.is_none() && partition.is_lost() && !partition.log_dir().is_offline());
+    assert!(
+        partition.lock().log.is_none() && partition.absence().is_some() && !partition.log_dir().is_offline()
+    );
 }
 
 /// Nobody waits for the records of a follower.
@@ -534,7 +541,7 @@ fn a_follower_that_may_be_back_in_a_moment_is_not_lost() {
     partition.rest_if_idle();
     std::fs::remove_file(&data).unwrap();
     partition.append_as_follower(5, &next.into(), 0, 0).unwrap_err();
-    assert!(partition.lock().log.is_none() && !partition.is_lost());
+    assert!(partition.lock().log.is_none() && partition.absence().is_none());
 }
 
 /// An unmounted disk leaves an empty directory in its place: nothing may be made there.

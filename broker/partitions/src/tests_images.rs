@@ -8,6 +8,7 @@ use ottla_link::{Clock, Grant};
 use ottla_metadata::image::{LogIndex, MetadataDelta, MetadataImage};
 use ottla_proto::metadata::metadata_record::Record;
 use ottla_proto::metadata::{ConfigRecord, MetadataRecord, ResourceType, UnregisterBrokerRecord};
+use ottla_replica::{Assignment, Input, Rivals};
 use ottla_test_images::{TOPIC, image, partition_record};
 use ottla_wire::records::{BatchBuilder, BatchOptions};
 
@@ -106,4 +107,34 @@ fn a_leader_that_was_unregistered_may_answer_for_a_whole_lease() {
         assert_eq!(node.partition().high_watermark(), 0);
         node.hears(vec![minimum(1)]);
     }
+}
+
+/// A producer that the old leader has sent here arrives just when this replica takes over.
+#[test]
+fn a_replica_that_is_taking_over_accepts_a_write() {
+    let node = Node::new(&image(1, 1, 2, (5, 0), &[1, 2]));
+    let partition = node.partition();
+    let mut builder = BatchBuilder::new(BatchOptions::default());
+    builder.add(0, None, Some(b"value"), &[]).unwrap();
+    let batch = builder.finish().unwrap();
+    let assignment = Assignment {
+        leader: 1,
+        leader_epoch: 6,
+        partition_epoch: 1,
+        replicas: vec![1, 2],
+        isr: vec![1],
+        log_start: 0,
+        log_end: 0,
+        synced_end: 0,
+        rivals: Rivals { brokers: Arc::default(), lease_ms: 0 },
+    };
+    std::thread::scope(|scope| {
+        let mut state = partition.lock();
+        let writer = scope.spawn(|| partition.append_as_leader(batch, 1, 0));
+        // Time for the writer to reach the lock. If it comes later, it succeeds too.
+        std::thread::sleep(std::time::Duration::from_millis(100));
+        partition.step(&mut state, Input::Assigned(assignment), &mut waiter::Wakes::default());
+        drop(state);
+        assert_eq!(writer.join().unwrap().unwrap().base_offset, 0);
+    });
 }

@@ -411,3 +411,22 @@ fn a_replica_that_has_just_moved_goes_from_both_directories() {
     let gone = names.iter().filter(|name| name.ends_with("-delete")).count();
     assert_eq!((names.len(), gone), (3, 2), "{names:?}");
 }
+
+#[test]
+fn a_sync_that_fails_while_the_replica_moves_costs_only_the_old_directory() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let node = Node::new();
+    let (_tasks, stop) = runtime.block_on(async { node.start() });
+    let (partition, target) = (node.partition(), node.other().clone());
+    let old = partition.log_dir();
+    partition.append_as_leader(batch(b"old"), 1, Clock::wall_ms()).unwrap();
+    let next_year_ms = Clock::wall_ms() + 365 * 86_400_000;
+    let removed = partition.enforce_retention_with(next_year_ms, |_| {
+        node.manager.move_replica(TOPIC, 0, target.to_str().unwrap()).unwrap();
+        runtime.block_on(node.moved_to(&target));
+        Err(ottla_log::LogError::io("cannot sync", old.path())(std::io::ErrorKind::ReadOnlyFilesystem.into()))
+    });
+    stop.cancel();
+    assert_eq!((removed.len(), old.is_offline(), partition.log_dir().is_offline()), (0, true, false));
+    assert_eq!(partition.append_as_leader(batch(b"new"), 1, Clock::wall_ms()).unwrap().base_offset, 1);
+}

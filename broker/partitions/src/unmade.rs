@@ -6,10 +6,11 @@
 //! | the disk was full when a log was opened at the start | the broker opens it again |
 //! | a log could not continue, because somebody changed one of its files or a file could not be opened during a change | the broker opens it again, as after a crash, and continues if nothing is missing |
 //!
-//! The first attempt follows within a second. If the log still cannot be opened, or the new replica cannot be created for a
-//! longer time, the broker reports it to the controller as lost, so that another replica leads.
+//! The first attempt follows within a second. If the log still cannot be opened, the broker reports the replica to the controller as
+//! interrupted, so that a complete replica leads. After four attempts, which take about 7 seconds, it reports the replica as lost. Only
+//! that can cause an unclean election.
 //!
-//! A leader whose log could not continue is reported as lost immediately. It does not lead again in the same leader epoch: another
+//! A leader whose log could not continue is reported immediately. It does not lead again in the same leader epoch: another
 //! replica takes over, or, if there is none, the controller lets this one lead in a new epoch as soon as its log is open.
 //!
 //! In a crash: none of this is stored on disk. A starting broker opens all existing logs and creates every replica in its
@@ -23,6 +24,7 @@ use ottla_log::{Log, OpenOptions};
 use super::directories::{Created, Directories};
 use super::manager::ReplicaManager;
 use super::partition::Partition;
+use super::replication::directory_updates::Absence;
 use super::rules::Rules;
 use super::shared::{LogDir, PartitionId};
 
@@ -31,7 +33,7 @@ const TRIED_PER_ROUND_MAX: usize = 100;
 /// Pauses between attempts grow from the first to the last.
 const PAUSE_MS_MIN: u64 = 1_000;
 const PAUSE_MS_MAX: u64 = 30_000;
-/// A new replica that is to wait for longer than this is lost: it holds up nobody else until then, for it has no records.
+/// A replica that is to wait for longer than this is lost.
 const LOST_PAUSE_MS: u64 = 4_000;
 
 /// A replica that is offline, and when it is tried again.
@@ -52,6 +54,15 @@ impl Attempt {
     /// A log that is to be opened, or opened again.
     pub(super) fn to_open(end_offset: i64) -> Self {
         Self { end_offset: Some(end_offset), ..Self::to_make() }
+    }
+
+    /// What to report when this attempt has failed. A new replica holds up nobody at first, for it has no records.
+    fn absence(self) -> Option<Absence> {
+        if self.pause_ms > LOST_PAUSE_MS {
+            Some(Absence::Lost)
+        } else {
+            self.end_offset.map(|_| Absence::Interrupted)
+        }
     }
 
     fn later(self, now_ms: u64) -> Self {
@@ -120,13 +131,13 @@ impl ReplicaManager {
                 }
                 Outcome::Later => {
                     self.unmade.lock().insert(id, attempt.later(now_ms));
-                    if attempt.end_offset.is_some() || attempt.pause_ms > LOST_PAUSE_MS {
-                        replica.give_up_place();
+                    if let Some(absence) = attempt.absence() {
+                        replica.give_up_place(absence);
                     }
                 }
                 Outcome::Never => {
                     self.unmade.lock().remove(&id);
-                    replica.give_up_place();
+                    replica.give_up_place(Absence::Lost);
                 }
             }
         }
@@ -175,5 +186,20 @@ fn open_again(replica: &Partition, end_offset: i64) -> Outcome {
             tracing::error!(%topic, partition = index, %error, "cannot open the log; the partition stays offline until this node restarts");
             Outcome::Never
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_that_cannot_be_opened_is_lost_after_seven_seconds() {
+        let mut attempt = Attempt::to_open(5);
+        for _ in 0..3 {
+            assert_eq!(attempt.absence(), Some(Absence::Interrupted));
+            attempt = attempt.later(attempt.due_ms);
+        }
+        assert_eq!((attempt.due_ms, attempt.absence()), (7_000, Some(Absence::Lost)));
     }
 }

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// How long clients are not sent to a leader after its connection broke.
@@ -29,8 +29,11 @@ const DIALS_APART: Duration = Duration::from_millis(50);
 const DIAL_MAX: Duration = Duration::from_millis(30);
 
 /// A process that is killed closes its sockets one after another: its port may accept still when a client's connection has
-/// broken. A connection that lasts for so long was not accepted by the dead.
+/// broken. A connection that ends within this time was accepted by the dead, or by a proxy in front of them.
 const SIGN_OF_LIFE: Duration = Duration::from_millis(5);
+
+/// How long a process has to show that it runs. One that stays silent is only paused, as far as anybody knows.
+const REACTION_MAX: Duration = Duration::from_millis(150);
 
 /// Nor is a leader believed to live so soon after its connection broke, whatever its port does.
 const DYING_MAX: Duration = Duration::from_millis(60);
@@ -70,9 +73,9 @@ impl Unreachable {
     }
 
     /// Its port accepts: unless it may be dying this very moment, its broken connection was a false alarm.
-    fn accepted(&self, broker: i32) {
+    fn accepted(&self, broker: i32, dialled_at: Instant) {
         let mut since = self.since.lock();
-        if since.get(&broker).is_some_and(|since| since.elapsed() >= DYING_MAX) {
+        if since.get(&broker).is_some_and(|since| dialled_at.duration_since(*since) >= DYING_MAX) {
             since.remove(&broker);
         }
     }
@@ -84,17 +87,21 @@ impl Unreachable {
         if dialled.last.is_some_and(|at| at.elapsed() < DIALS_APART) {
             return;
         }
+        let dialled_at = Instant::now();
         match tokio::time::timeout(DIAL_MAX, TcpStream::connect(address)).await {
             Ok(Ok(stream)) => {
                 address.clone_into(&mut dialled.accepted_at);
                 if lasts(stream).await {
-                    self.accepted(broker);
+                    self.accepted(broker, dialled_at);
                 } else {
                     self.broke(broker);
                 }
             }
             Ok(Err(error))
-                if error.kind() == io::ErrorKind::ConnectionRefused && dialled.accepted_at == address =>
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::ConnectionRefused | io::ErrorKind::ConnectionReset
+                ) && dialled.accepted_at == address =>
             {
                 self.broke(broker);
             }
@@ -105,13 +112,17 @@ impl Unreachable {
     }
 }
 
-/// Whether the other side leaves a connection open for a moment. What it says does not matter.
+/// Whether a living process is at the other end. What it says does not matter.
+///
+/// On a busy machine, the port of a killed process can stay open for much longer than [`SIGN_OF_LIFE`]. So this side then ends the
+/// connection. A process that runs closes its side in order, while the system resets a connection that nobody has accepted.
 async fn lasts(mut stream: TcpStream) -> bool {
-    let ended = async {
-        let mut said = [0; 256];
-        while let Ok(1..) = stream.read(&mut said).await {}
-    };
-    tokio::time::timeout(SIGN_OF_LIFE, ended).await.is_err()
+    let mut said = [0; 256];
+    let ended = async { while let Ok(1..) = stream.read(&mut said).await {} };
+    if tokio::time::timeout(SIGN_OF_LIFE, ended).await.is_ok() || stream.shutdown().await.is_err() {
+        return false;
+    }
+    !matches!(tokio::time::timeout(REACTION_MAX, stream.read(&mut said)).await, Ok(Err(_)))
 }
 
 #[cfg(test)]
@@ -203,5 +214,23 @@ mod tests {
         for asked in asked {
             assert_eq!(asked.await.unwrap(), [4]);
         }
+    }
+
+    #[tokio::test]
+    async fn a_process_that_takes_long_to_die_is_not_taken_for_alive() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let living = async {
+            let mut stream = listener.accept().await.unwrap().0;
+            stream.read_to_end(&mut Vec::new()).await.unwrap();
+        };
+        let stream = TcpStream::connect(address).await.unwrap();
+        assert!(tokio::join!(lasts(stream), living).0);
+        let dying = async {
+            tokio::time::sleep(SIGN_OF_LIFE * 3).await;
+            drop(listener);
+        };
+        let stream = TcpStream::connect(address).await.unwrap();
+        assert!(!tokio::join!(lasts(stream), dying).0);
     }
 }

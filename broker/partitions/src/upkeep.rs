@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ottla_log::{Log, LogError};
+use ottla_log::{DeletionTicket, Log, LogError};
 use ottla_metadata::config;
 use ottla_metadata::image::MetadataImage;
 use ottla_replica::Input;
@@ -47,13 +47,29 @@ impl Partition {
         }
     }
 
+    /// As [`Self::broken`], for work that began in `log_dir` and did not hold the lock. If the replica has moved since, the fault says
+    /// nothing about its new log or its new disk.
+    pub(super) fn broken_in(
+        &self,
+        log_dir: &Arc<LogDir>,
+        state: &mut State,
+        error: &LogError,
+        wakes: &mut Wakes,
+    ) {
+        if Arc::ptr_eq(&state.log_dir, log_dir) {
+            self.broken(state, error, wakes);
+        } else {
+            log_dir.note(error);
+        }
+    }
+
     /// Work beside the partition's lock has found a fault of the log: it costs the partition only when the log cannot go on.
-    pub fn note_fault(&self, error: &LogError) {
+    pub fn note_fault(&self, log_dir: &Arc<LogDir>, error: &LogError) {
         let mut wakes = Wakes::default();
         let mut state = self.lock();
         let is_unusable = state.log.as_ref().is_some_and(|log| !log.is_usable());
         if is_unusable || error.is_disk_fault() {
-            self.broken(&mut state, error, &mut wakes);
+            self.broken_in(log_dir, &mut state, error, &mut wakes);
         }
         drop(state);
         wakes.run();
@@ -79,8 +95,18 @@ impl Partition {
 
     /// Drops segments that are too old or too many. Gives the renamed files, which are removed later.
     pub fn enforce_retention(&self, now_ms: i64) -> Vec<PathBuf> {
+        self.enforce_retention_with(now_ms, DeletionTicket::sync)
+    }
+
+    /// `sync` runs without the lock.
+    pub(super) fn enforce_retention_with(
+        &self,
+        now_ms: i64,
+        sync: impl FnOnce(&mut DeletionTicket) -> Result<(), LogError>,
+    ) -> Vec<PathBuf> {
         let mut wakes = Wakes::default();
         let mut state = self.lock();
+        let log_dir = Arc::clone(&state.log_dir);
         let high_watermark = state.machine.high_watermark();
         let Some(log) = &mut state.log else { return Vec::new() };
         let mut deleted = Ok(Vec::new());
@@ -89,7 +115,7 @@ impl Partition {
             Ok(Some(mut ticket)) => {
                 // Appends do not wait for the disk.
                 drop(state);
-                let synced = ticket.sync();
+                let synced = sync(&mut ticket);
                 state = self.lock();
                 let Some(log) = &mut state.log else { return Vec::new() };
                 deleted = synced.and_then(|()| log.finish_deletion(&ticket));
@@ -103,7 +129,7 @@ impl Partition {
                 files
             }
             Err(error) => {
-                self.broken(&mut state, &error, &mut wakes);
+                self.broken_in(&log_dir, &mut state, &error, &mut wakes);
                 Vec::new()
             }
         };

@@ -15,7 +15,7 @@
 //! | `listener`, `node` | the settings of one listener, and of all listeners while properties and files change |
 //! | `authority` | the keys that verify OAuth tokens |
 //! | `peer` | connections to other brokers |
-//! | `entrance`, `visitor`, `memory`, `unread` | how many connections there can be, and how much those of strangers can use |
+//! | `entrance`, `visitor`, `memory`, `recipient`, `unread` | how many connections there can be, and how much those of strangers can use |
 //! | `handshakes` | accepts connections to the gRPC and HTTP ports |
 //! | `failures` | slows down callers who guess passwords |
 //! | `login` | connections of all other clients |
@@ -48,6 +48,7 @@ pub mod principal_mapping;
 pub mod properties;
 pub mod protocol;
 pub mod publish;
+pub mod recipient;
 pub mod sasl;
 pub mod tls;
 pub mod tokens;

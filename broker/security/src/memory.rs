@@ -5,9 +5,12 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use ottla_link::Counter;
+use parking_lot::Mutex;
+
+use super::recipient::Ledger;
 
 /// What is smaller is not counted.
-const COUNTED_BYTES_MIN: usize = 16 * 1024;
+pub(super) const COUNTED_BYTES_MIN: usize = 16 * 1024;
 /// `ottla.network.memory.bytes` before it is read.
 const BYTES_MAX: usize = 256 * 1024 * 1024;
 /// How often a connection that holds memory is looked at.
@@ -26,6 +29,9 @@ const STRANGERS_BYTES_MAX: usize = 32 * 1024 * 1024;
 pub struct Memory {
     max: AtomicUsize,
     held: AtomicUsize,
+    /// The part of `held` that requests use.
+    request_bytes: AtomicUsize,
+    pub(super) ledger: Mutex<Ledger>,
     stalled_ms_max: AtomicU64,
     /// Connections that were closed because they held some and went on with nothing.
     pub stalled: Counter,
@@ -36,6 +42,8 @@ impl Default for Memory {
         Self {
             max: AtomicUsize::new(BYTES_MAX),
             held: AtomicUsize::new(0),
+            request_bytes: AtomicUsize::new(0),
+            ledger: Mutex::default(),
             stalled_ms_max: AtomicU64::new(STALLED_MS_MAX),
             stalled: Counter::default(),
         }
@@ -64,6 +72,10 @@ impl Memory {
         self.max.store(bytes, Ordering::Relaxed);
     }
 
+    pub(super) fn max(&self) -> usize {
+        self.max.load(Ordering::Relaxed)
+    }
+
     /// `ottla.connections.stalled.max.ms`.
     pub fn set_stalled_max(&self, longest: Duration) {
         let longest_ms = u64::try_from(longest.as_millis()).unwrap_or(u64::MAX);
@@ -80,25 +92,34 @@ impl Memory {
         if self.is_full() { longest.min(STALL_SHORT) } else { longest }
     }
 
-    /// Counts memory until the charge is dropped; `None`: it is too little to count.
+    /// Counts a request until the charge is dropped; `None`: it is too little to count.
     pub fn charge(&'static self, bytes: usize) -> Option<Charge> {
-        (bytes >= COUNTED_BYTES_MIN).then(|| self.charge_all(bytes))
+        (bytes >= COUNTED_BYTES_MIN).then(|| {
+            self.held.fetch_add(bytes, Ordering::Relaxed);
+            self.request_bytes.fetch_add(bytes, Ordering::Relaxed);
+            Charge { memory: self, bytes, is_request: true }
+        })
     }
 
-    /// Counts memory, however little it is: for connections that can have many requests at the same time.
+    /// Counts an answer, however small it is: for connections that can have many requests at the same time.
     pub fn charge_all(&'static self, bytes: usize) -> Charge {
         self.held.fetch_add(bytes, Ordering::Relaxed);
-        Charge { memory: self, bytes }
+        Charge { memory: self, bytes, is_request: false }
     }
 
     /// Whether nobody who holds some may take more.
     pub fn is_full(&self) -> bool {
-        self.held.load(Ordering::Relaxed) >= self.max.load(Ordering::Relaxed)
+        self.held.load(Ordering::Relaxed) >= self.max()
     }
 
-    /// Whether nobody may take any: there are more who hold one answer each than there is memory for.
+    /// Whether large requests have to wait. Answers do not count here, or a client that reads slowly would stop others from writing.
+    pub fn is_full_of_requests(&self) -> bool {
+        self.request_bytes.load(Ordering::Relaxed) >= self.max()
+    }
+
+    /// Whether there are more who hold one answer each than there is memory for.
     pub fn is_exhausted(&self) -> bool {
-        self.held.load(Ordering::Relaxed) / 2 >= self.max.load(Ordering::Relaxed)
+        self.held.load(Ordering::Relaxed) / 2 >= self.max()
     }
 
     /// Bytes held now.
@@ -112,11 +133,15 @@ impl Memory {
 pub struct Charge {
     memory: &'static Memory,
     bytes: usize,
+    is_request: bool,
 }
 
 impl Drop for Charge {
     fn drop(&mut self) {
         self.memory.held.fetch_sub(self.bytes, Ordering::Relaxed);
+        if self.is_request {
+            self.memory.request_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+        }
     }
 }
 
@@ -132,9 +157,9 @@ mod tests {
         let one = memory.charge(60_000);
         assert!(one.is_some() && !memory.is_full());
         let other = memory.charge(140_000);
-        assert!(memory.is_full() && memory.is_exhausted());
+        assert!(memory.is_full() && memory.is_full_of_requests() && memory.is_exhausted());
         drop(other);
-        assert!(!memory.is_full());
+        assert!(!memory.is_full() && !memory.is_full_of_requests());
         drop(one);
         assert_eq!(memory.held(), 0);
     }

@@ -10,7 +10,9 @@
 use ottla_proto::metadata::LastStop;
 
 use crate::features;
-use crate::image::{BrokerId, LeaderEpoch, LogReport, MetadataImage, PartitionEpoch, PartitionImage};
+use crate::image::{
+    BrokerId, INTERRUPTED_DIRECTORY, LeaderEpoch, LogReport, MetadataImage, PartitionEpoch, PartitionImage,
+};
 use crate::returning::{best_available, is_report_due, most_complete};
 
 /// What an election may do.
@@ -224,6 +226,16 @@ impl<'a> PartitionChange<'a> {
             && self.image.is_replica_online(&self.new, id)
     }
 
+    /// Whether a member of the ISR will probably be back in a moment. If not, its broker reports it as lost or is fenced, and both lead to
+    /// another election.
+    fn is_member_interrupted(&self) -> bool {
+        self.new.isr.iter().any(|id| {
+            self.new.directory(*id) == INTERRUPTED_DIRECTORY
+                && !self.gone.contains(id)
+                && self.image.broker(*id).is_some_and(|broker| !broker.fenced)
+        })
+    }
+
     fn lead(&mut self, leader: BrokerId) {
         self.new.leader = Some(leader);
         self.new.last_known_leader.clear();
@@ -275,7 +287,7 @@ impl<'a> PartitionChange<'a> {
         }
         let takes_any = match self.election {
             Election::Clean | Election::Preferred => false,
-            Election::Unclean => !is_report_due(self.image, &self.new),
+            Election::Unclean => !is_report_due(self.image, &self.new) && !self.is_member_interrupted(),
             Election::Forced => true,
         };
         if takes_any && let Some(leader) = best_available(self.image, &self.new, |id| self.is_available(id)) {

@@ -181,9 +181,14 @@ impl BrokerRegistration {
     }
 }
 
-/// Kafka's directory ids that name no directory: not assigned, and being moved. (The one between them, 1, is lost: it never
-/// works.)
+/// Kafka's directory ids that name no directory: not assigned, and being moved.
 const UNNAMED_DIRECTORIES: [Uuid; 2] = [Uuid::from_u128(0), Uuid::from_u128(2)];
+
+/// Kafka's id for the directory of a replica that has none that works.
+pub const LOST_DIRECTORY: Uuid = Uuid::from_u128(1);
+/// As [`LOST_DIRECTORY`], but the broker expects the replica back within seconds, with all its records. This is the last of the hundred
+/// ids that Kafka never gives to a directory.
+pub const INTERRUPTED_DIRECTORY: Uuid = Uuid::from_u128(99);
 
 fn is_unnamed(directory: Uuid) -> bool {
     UNNAMED_DIRECTORIES.contains(&directory)
@@ -241,6 +246,11 @@ impl LogReport {
     /// Logs are compared by this: of two, the one with the larger value has every committed record that the other has.
     pub fn rank(&self) -> (i32, i64) {
         (self.last_epoch, self.log_end)
+    }
+
+    /// The broker could not open the log, so nobody knows what is in it.
+    pub fn is_unreadable(&self) -> bool {
+        self.log_end < 0
     }
 
     /// Whether there is anything in it, or was never to be.

@@ -8,7 +8,7 @@
 //! The controller waits for the members of the last ISR (`isr` and `returning`), and for every other replica whose broker is
 //! alive. If none of the members is complete, records are already lost. Then it waits for all replicas, so that no more are lost.
 //! An empty log never leads automatically if the partition has records: to continue without them, somebody must ask for an
-//! unclean election.
+//! unclean election. The same is true if no member is complete and one of them cannot open its log, which may still have every record.
 
 use crate::image::{BrokerId, LogReport, MetadataImage, PartitionImage};
 
@@ -39,6 +39,7 @@ pub(crate) fn most_complete(
     for id in partition.replicas.iter().copied() {
         let is_member = partition.isr.contains(&id) || partition.returning.contains(&id);
         match report(image, partition, id) {
+            Some(report) if is_member && report.is_unreadable() => is_anyone_missing = true,
             Some(report) => is_whole |= is_member && report.is_whole,
             None if is_member || is_about_to_report(image, id) => return None,
             None => is_anyone_missing = true,

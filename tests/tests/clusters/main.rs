@@ -21,6 +21,7 @@ mod tls;
 mod topics;
 mod transactions;
 mod verification;
+mod weak_settings;
 
 /// A file that no `mod` names would never run.
 #[test]

@@ -550,6 +550,18 @@ fn a_name_that_is_not_the_clusters_is_refused_without_a_login() {
     }
 }
 
+/// The setting of the Kubernetes manifests, in which every pod can reach the port for its metrics.
+#[test]
+fn a_console_for_this_machine_gives_others_only_metrics() {
+    let cluster = Cluster::start(1, &[("ottla.console.anonymous", "local")]).unwrap();
+    let status = |host: &str, path: &str| {
+        let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
+        raw(cluster.nodes[0].http_port, request.as_bytes()).status
+    };
+    assert_eq!(status("localhost", "/api/v1/topics"), 200);
+    assert_eq!((status("10.1.2.3", "/api/v1/topics"), status("10.1.2.3", "/metrics")), (403, 200));
+}
+
 /// Many guesses at once are not faster than one after another. They do not hold up those who know their password, at the same address.
 #[test]
 fn guesses_at_a_login_are_slowed_down_however_many_come_at_once() {

@@ -5,7 +5,7 @@
 //! order in which the client sent them. Some requests take time to have an effect that later requests may need. These
 //! are `Exclusive`: the connection dispatches nothing else until they are done.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use ottla_link::control_runtime::aside;
 use ottla_security::entrance::Guest;
 use ottla_security::memory::{Memory, STALL_BYTES, STALL_LOOK};
 use ottla_security::principal_mapping::CertifiedClient;
+use ottla_security::recipient::Recipient;
 use ottla_security::{ListenerSecurity, Principal};
 use ottla_wire::api::ApiKey;
 use tokio::io::AsyncWriteExt;
@@ -27,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::authentication::{Admitted, Authentication};
 use super::frame_reader::{FrameError, FrameReader};
-use super::in_flight::{Arrived, InFlight};
+use super::in_flight::{Arrived, Asked, InFlight, is_steady};
 use super::request_clock::RequestClock;
 use super::stream::{Stream, WriteSide};
 use super::writer::Outbox;
@@ -44,7 +45,7 @@ const UNWRITTEN_BYTES_MAX: u64 = 64 * 1024 * 1024;
 const TLS_HANDSHAKE_MAX: Duration = Duration::from_secs(30);
 /// A client must have asked something within this time, as who it is where that is asked.
 const FIRST_REQUEST_MAX: Duration = Duration::from_secs(30);
-/// Nothing is read for so long where there is no memory for another answer.
+/// Nothing is read for so long when memory is short and the client has to read earlier answers first.
 const MEMORY_PAUSE: Duration = Duration::from_millis(50);
 /// Requests that a connection dispatches before others have their turn.
 const TURN_REQUESTS_MAX: usize = 64;
@@ -52,17 +53,6 @@ const TURN_REQUESTS_MAX: usize = 64;
 const TURN_ANSWER_BYTES_MAX: u64 = 64 * 1024;
 /// Requests of this size are worked through beside the runtime, a few at a time.
 const LARGE_BYTES: usize = 32 * 1024;
-/// Requests that are answered in few bytes, or out of files, and that keep a cluster going: they are served also where there is no memory
-/// for answers.
-const STEADY: [ApiKey; 7] = [
-    ApiKey::Produce,
-    ApiKey::Fetch,
-    ApiKey::OffsetCommit,
-    ApiKey::Heartbeat,
-    ApiKey::ConsumerGroupHeartbeat,
-    ApiKey::ApiVersions,
-    ApiKey::WriteTxnMarkers,
-];
 /// How long a connection that is about to be closed waits for its client to take the last answer.
 const FAREWELL_MAX: Duration = Duration::from_secs(1);
 
@@ -141,6 +131,8 @@ pub(crate) async fn serve(
     };
     let mut connection = Connection {
         reader,
+        recipient: Arc::new(Recipient::new(context.memory, &client.principal, peer.ip(), stopping.clone())),
+        address: peer.ip(),
         guest,
         has_asked: false,
         stall: None,
@@ -161,6 +153,8 @@ pub(crate) async fn serve(
         Ok(never) => match never {},
         Err(ending) => ending,
     };
+    // Others may need the memory, and closing can take a while.
+    (connection.outbox, connection.waiting) = (Outbox::default(), FuturesOrdered::new());
     if let Stream::Tls(stream) = &mut stream {
         // Close properly, so that the client can tell this from a lost connection. It does not matter if that fails.
         drop(timeout(FAREWELL_MAX, stream.shutdown()).await);
@@ -216,6 +210,8 @@ struct Connection {
     clock: RequestClock,
     context: Arc<ConnectionContext>,
     client: Client,
+    address: IpAddr,
+    recipient: Arc<Recipient>,
     guest: Guest,
     /// The client is known, and has sent a request.
     has_asked: bool,
@@ -362,6 +358,9 @@ impl Connection {
             Admitted::Known(response, principal) => {
                 self.has_asked = true;
                 self.guest.settle();
+                let close = self.guest.leave().clone();
+                self.recipient =
+                    Arc::new(Recipient::new(self.context.memory, &principal, self.address, close));
                 self.client.principal = Arc::new(principal);
                 self.reader.trust(self.context.frame_bytes_max, self.context.memory);
                 Answer::Ready(response)
@@ -426,9 +425,9 @@ impl Connection {
     /// Dispatches a request that takes a while, without a worker of the runtime: others carry on with what must not wait.
     fn dispatch_large(&mut self) -> Result<(), Ending> {
         let Some(frame) = self.large.take() else { return Ok(()) };
-        let held_bytes = held_bytes(&frame);
+        let asked = Asked::of(&frame);
         let answer = aside(|| self.dispatch_timed(frame));
-        self.take(answer, held_bytes)
+        self.take(answer, asked)
     }
 
     fn dispatch_timed(&mut self, frame: Bytes) -> Answer {
@@ -439,33 +438,29 @@ impl Connection {
         answer
     }
 
-    /// Queues what comes of a request, be it that the connection ends. `held_bytes`: what the request takes while it waits.
-    fn take(&mut self, answer: Answer, held_bytes: usize) -> Result<(), Ending> {
-        let memory = self.context.memory;
+    /// Queues what comes of a request, be it that the connection ends.
+    fn take(&mut self, answer: Answer, asked: Asked) -> Result<(), Ending> {
         if matches!(answer, Answer::Waiting(_) | Answer::Exclusive(_)) {
-            self.waiting_bytes += held_bytes;
+            self.waiting_bytes += asked.held_bytes;
         }
         match answer {
             Answer::Ready(response) if self.waiting.is_empty() => {
-                self.push(Arrived::new(response, memory), None);
+                self.push(Arrived::new(response, asked, &self.recipient), None);
             }
-            Answer::Ready(response) => self.waiting.push_back(InFlight::here(response, memory)),
+            Answer::Ready(response) => {
+                self.waiting.push_back(InFlight::here(response, asked, &self.recipient))
+            }
             Answer::Waiting(future) => {
-                self.waiting.push_back(InFlight::later(future, held_bytes, memory));
+                self.waiting.push_back(InFlight::Later(future, asked, Arc::clone(&self.recipient)));
             }
             Answer::Exclusive(future) => {
                 self.exclusive = true;
-                self.waiting.push_back(InFlight::later(future, held_bytes, memory));
+                self.waiting.push_back(InFlight::Later(future, asked, Arc::clone(&self.recipient)));
             }
             Answer::None => {}
             Answer::Close(reason) => return Err(Ending::Refused(reason)),
         }
         Ok(())
-    }
-
-    /// Whether the next request is one of [`STEADY`].
-    fn is_steady(&self) -> bool {
-        self.reader.next_api().is_none_or(|code| STEADY.iter().any(|steady| steady.code() == code))
     }
 
     /// Dispatches all complete frames, as far as the limits allow; returns whether there was one.
@@ -477,7 +472,7 @@ impl Connection {
             if !self.may_dispatch() || self.outbox.bytes() >= bytes_max {
                 break;
             }
-            if self.context.memory.is_exhausted() && !self.is_steady() {
+            if self.reader.next_api().is_some_and(|api| !is_steady(api) && self.recipient.must_wait(api)) {
                 self.muted_until = self.muted_until.max(Some(Instant::now() + MEMORY_PAUSE));
                 break;
             }
@@ -490,9 +485,9 @@ impl Connection {
                 self.large = Some(frame);
                 break;
             }
-            let held_bytes = held_bytes(&frame);
+            let asked = Asked::of(&frame);
             let answer = self.dispatch_timed(frame);
-            self.take(answer, held_bytes)?;
+            self.take(answer, asked)?;
         }
         Ok(any)
     }
@@ -510,11 +505,6 @@ impl Connection {
         }
         self.exclusive = false;
     }
-}
-
-/// What a request takes while it waits. The records of a Produce request are in the log by then.
-fn held_bytes(frame: &Bytes) -> usize {
-    if frame.starts_with(&ApiKey::Produce.code().to_be_bytes()) { 0 } else { frame.len() }
 }
 
 /// Whether a request's items may be work for a while. Records are passed on as they are.

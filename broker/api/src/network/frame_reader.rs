@@ -105,7 +105,7 @@ impl FrameReader {
 
     /// A frame beyond what every connection may hold grows only while there is memory; who waits for too long gives back what it has.
     async fn await_memory(&mut self) -> Result<(), FrameError> {
-        while self.memory.is_full() {
+        while self.memory.is_full_of_requests() {
             if self.waits_since.get_or_insert_with(Instant::now).elapsed() >= MEMORY_WAIT_MAX {
                 return Err(FrameError::NoMemory(self.buffer.len()));
             }

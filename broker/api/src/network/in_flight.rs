@@ -3,48 +3,73 @@
 
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use ottla_security::memory::{Charge, Memory};
+use ottla_security::recipient::{AnswerCharge, Recipient};
+use ottla_wire::api::ApiKey;
 
 use crate::handlers::Response;
+
+/// Requests that are answered in few bytes, or out of files, and that keep a cluster going: they are served also where there is no memory
+/// for answers.
+const STEADY: [ApiKey; 7] = [
+    ApiKey::Produce,
+    ApiKey::Fetch,
+    ApiKey::OffsetCommit,
+    ApiKey::Heartbeat,
+    ApiKey::ConsumerGroupHeartbeat,
+    ApiKey::ApiVersions,
+    ApiKey::WriteTxnMarkers,
+];
+
+/// Whether this is the code of one of [`STEADY`].
+pub(super) fn is_steady(api: i16) -> bool {
+    STEADY.iter().any(|steady| steady.code() == api)
+}
+
+/// What a connection remembers of a request until its answer is there.
+#[derive(Clone, Copy)]
+pub(super) struct Asked {
+    api: i16,
+    /// What the request takes while it waits. The records of a Produce request are in the log by then.
+    pub(super) held_bytes: usize,
+}
+
+impl Asked {
+    pub(super) fn of(frame: &[u8]) -> Self {
+        let api = frame.first_chunk().map_or(-1, |code| i16::from_be_bytes(*code));
+        Self { api, held_bytes: if api == ApiKey::Produce.code() { 0 } else { frame.len() } }
+    }
+}
 
 /// An answer that is there.
 pub(super) struct Arrived {
     pub(super) response: Response,
-    pub(super) charge: Option<Charge>,
+    pub(super) charge: Option<AnswerCharge>,
     /// Bytes of the request, if it had to wait.
     pub(super) waited_bytes: usize,
 }
 
 impl Arrived {
-    pub(super) fn new(response: Response, memory: &'static Memory) -> Self {
+    pub(super) fn new(response: Response, asked: Asked, recipient: &Recipient) -> Self {
         // Data in files needs no memory.
         let of_files: u64 = response.files.iter().map(|range| range.length).sum();
         let bytes =
             response.segments.length().saturating_sub(usize::try_from(of_files).unwrap_or(usize::MAX));
-        Self { charge: memory.charge(bytes), response, waited_bytes: 0 }
+        Self { charge: recipient.charge(asked.api, bytes), response, waited_bytes: 0 }
     }
 }
 
 /// An answer that is there or comes later.
 pub(super) enum InFlight {
     Here(Option<Arrived>),
-    /// With the bytes of the request.
-    Later(Pin<Box<dyn Future<Output = Response> + Send>>, usize, &'static Memory),
+    Later(Pin<Box<dyn Future<Output = Response> + Send>>, Asked, Arc<Recipient>),
 }
 
 impl InFlight {
-    pub(super) fn here(response: Response, memory: &'static Memory) -> Self {
-        Self::Here(Some(Arrived::new(response, memory)))
-    }
-
-    pub(super) fn later(
-        answer: Pin<Box<dyn Future<Output = Response> + Send>>,
-        request_bytes: usize,
-        memory: &'static Memory,
-    ) -> Self {
-        Self::Later(answer, request_bytes, memory)
+    pub(super) fn here(response: Response, asked: Asked, recipient: &Recipient) -> Self {
+        Self::Here(Some(Arrived::new(response, asked, recipient)))
     }
 }
 
@@ -55,9 +80,12 @@ impl Future for InFlight {
         match &mut *self {
             // It is asked once.
             Self::Here(arrived) => arrived.take().map_or(Poll::Pending, Poll::Ready),
-            Self::Later(answer, request_bytes, memory) => {
+            Self::Later(answer, asked, recipient) => {
                 let response = ready!(answer.as_mut().poll(task));
-                Poll::Ready(Arrived { waited_bytes: *request_bytes, ..Arrived::new(response, memory) })
+                Poll::Ready(Arrived {
+                    waited_bytes: asked.held_bytes,
+                    ..Arrived::new(response, *asked, recipient)
+                })
             }
         }
     }

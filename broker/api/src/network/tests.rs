@@ -104,6 +104,15 @@ impl Drop for Server {
 
 impl Server {
     async fn start(protocol: SecurityProtocol, all: &Properties, handler: Handler) -> Self {
+        Self::with_memory(protocol, all, handler, Memory::of_process()).await
+    }
+
+    async fn with_memory(
+        protocol: SecurityProtocol,
+        all: &Properties,
+        handler: Handler,
+        memory: &'static Memory,
+    ) -> Self {
         let options = ListenerOptions {
             name: "TEST".to_owned(),
             protocol,
@@ -125,7 +134,7 @@ impl Server {
             frame_bytes_max: 1 << 20,
             idle_max: None,
             stalled_max: PATIENCE,
-            memory: Memory::of_process(),
+            memory,
         });
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
         let limits = ConnectionLimits::new(
@@ -362,4 +371,41 @@ async fn a_throttled_client_is_answered_at_once_and_then_not_read() {
     assert!(began.elapsed() < Duration::from_millis(400));
     name_length(&mut peer).await;
     assert!(began.elapsed() >= Duration::from_millis(500));
+}
+
+#[tokio::test]
+async fn clients_that_do_not_read_large_answers_keep_nobody_else_waiting() {
+    const LARGE_BYTES: usize = 14 << 20;
+    const METADATA: u8 = 3;
+    const DESCRIBE_GROUPS: u8 = 15;
+    let memory: &'static Memory = Box::leak(Box::default());
+    memory.set_max(LARGE_BYTES / 4);
+    let large = Records::Bytes(vec![7; LARGE_BYTES].into());
+    let handler: Handler = Arc::new(move |_: &mut Client, frame: Bytes| {
+        let mut encoder = Encoder::new();
+        encoder.nullable_records((frame[1] == DESCRIBE_GROUPS).then_some(&large), false).unwrap();
+        Answer::Ready(Response { segments: encoder.finish(), ..Default::default() })
+    });
+    let server = Server::with_memory(SecurityProtocol::Plaintext, &properties(&[]), handler, memory).await;
+    let ask = async |host: u8, api: u8| {
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, host], 0).into()).unwrap();
+        let mut stream = socket.connect(server.address).await.unwrap();
+        stream.write_all(&[0, 0, 0, 14, 0, api, 0, 0, 0, 0, 0, 1, 0xff, 0xff, 0, 0, 0, 0]).await.unwrap();
+        stream
+    };
+    let mut first = ask(1, DESCRIBE_GROUPS).await;
+    first.read_i32().await.unwrap();
+    let mut second = ask(1, DESCRIBE_GROUPS).await;
+    for host in [1, 2] {
+        ask(host, METADATA).await.read_i32().await.unwrap();
+    }
+    assert_eq!((memory.held() / LARGE_BYTES, memory.stalled.get()), (1, 0), "only the second one waits");
+    // Another client needs the memory, so the first connection has to go. Then it is the turn of the second.
+    let mut other = ask(2, DESCRIBE_GROUPS).await;
+    other.read_i32().await.unwrap();
+    assert!(memory.stalled.get() > 0);
+    let mut answer = vec![0; LARGE_BYTES];
+    first.read_exact(&mut answer).await.unwrap_err();
+    second.read_exact(&mut answer).await.unwrap();
 }

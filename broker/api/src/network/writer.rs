@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
-use ottla_security::memory::Charge;
+use ottla_security::recipient::AnswerCharge;
 use ottla_wire::encode::Segment;
 use rustix::net::{SendAncillaryBuffer, SendFlags};
 use tokio::io::{AsyncWrite, Interest};
@@ -55,12 +55,12 @@ pub(crate) struct Outbox {
     /// Bytes that were written so far.
     written_bytes: u64,
     /// Memory of answers, each with the number of written bytes at which it is free.
-    charges: VecDeque<(u64, Charge)>,
+    charges: VecDeque<(u64, AnswerCharge)>,
 }
 
 impl Outbox {
     /// Queues an answer, with the memory that it holds.
-    pub(crate) fn push(&mut self, response: Response, charge: Option<Charge>) {
+    pub(crate) fn push(&mut self, response: Response, charge: Option<AnswerCharge>) {
         let Response { segments, files, .. } = response;
         for segment in segments {
             match segment {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_link::{ControllerClient, DirectoryStates};
+use ottla_metadata::image::{INTERRUPTED_DIRECTORY, LOST_DIRECTORY};
 use ottla_proto::controller as proto;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -22,8 +23,29 @@ const CHECK_PAUSE: Duration = Duration::from_millis(500);
 /// Replicas whose place is told in one command.
 const ASSIGNMENTS_MAX: usize = 2_000;
 
-/// Kafka's id for the directory of a replica that has none that works.
-pub(crate) const LOST: Uuid = Uuid::from_u128(1);
+/// Why another replica is to lead, although the directory of this one works. The worse reason is the greater.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Absence {
+    /// Its log will probably be open again in a moment, or it is open and the replica needs a new leader epoch. Only a replica that has
+    /// all records takes over.
+    Interrupted,
+    /// Its log does not come back soon, if at all. If the topic allows unclean elections, any replica takes over.
+    Lost,
+}
+
+impl Absence {
+    /// What a replica's directory in the metadata stands for.
+    pub(crate) fn of(directory: Uuid) -> Option<Self> {
+        [Self::Interrupted, Self::Lost].into_iter().find(|absence| absence.directory() == directory)
+    }
+
+    fn directory(self) -> Uuid {
+        match self {
+            Self::Interrupted => INTERRUPTED_DIRECTORY,
+            Self::Lost => LOST_DIRECTORY,
+        }
+    }
+}
 
 /// Watches the directories until `stop`. `failed` is told when none is left.
 pub async fn run(
@@ -114,15 +136,16 @@ fn misplaced(manager: &ReplicaManager) -> Vec<proto::DirectoryAssignment> {
     let own = manager.shared().options.broker_id.into();
     let mut found = Vec::new();
     for partition in manager.partitions() {
-        let actual = if partition.is_lost() {
-            LOST
+        let absence = partition.absence();
+        let actual = if let Some(absence) = absence {
+            absence.directory()
         } else {
             let Some(id) = manager.directories().id_of(&partition.log_dir()) else { continue };
             id
         };
         let known = image.partition(partition.topic_id().into(), partition.index());
         let known = known.filter(|known| known.replicas.contains(&own)).map(|known| known.directory(own));
-        if known.is_some_and(|known| known != actual && (!has_one || known == LOST || actual == LOST)) {
+        if known.is_some_and(|known| known != actual && (!has_one || Absence::of(known) != absence)) {
             found.push(proto::DirectoryAssignment {
                 directory: bytes::Bytes::copy_from_slice(actual.as_bytes()),
                 topic_id: bytes::Bytes::copy_from_slice(partition.topic_id().as_bytes()),
@@ -214,6 +237,7 @@ mod tests {
                 manager.bring_back();
             }
             assert!(!append(&partition), "the controller has not raised the epoch yet");
+            assert_eq!(misplaced(&manager)[0].directory, INTERRUPTED_DIRECTORY.as_bytes()[..]);
             tell(&manager);
             manager.bring_back();
             tell(&manager);

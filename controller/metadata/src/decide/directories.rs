@@ -14,7 +14,8 @@ use super::{Decision, Refusal, Situation, record};
 use crate::config;
 use crate::election::{Election, PartitionChange, may_lead};
 use crate::image::{
-    BrokerEpoch, BrokerId, BrokerRegistration, MetadataImage, PartitionEpoch, PartitionImage, TopicId,
+    BrokerEpoch, BrokerId, BrokerRegistration, INTERRUPTED_DIRECTORY, MetadataImage, PartitionEpoch,
+    PartitionImage, TopicId,
 };
 
 /// AssignReplicasToDirs: the broker says where replicas of its lie.
@@ -73,7 +74,13 @@ fn assign_one(
         // It lies where nothing can be read: it is out of the ISR in the same record. Or it is back, and may be the one that the
         // partition has waited for.
         let min_isr = config::min_insync_replicas(situation.image, situation.properties, &topic.name);
-        new = without(situation, &topic.name, &new, gone, min_isr).unwrap_or(new);
+        let elected = if directory == INTERRUPTED_DIRECTORY && new.isr.contains(&broker.id) {
+            // A fault that may pass is no reason to give up records.
+            PartitionChange::new(situation.image, &new, min_isr).without(gone).finish()
+        } else {
+            without(situation, &topic.name, &new, gone, min_isr)
+        };
+        new = elected.unwrap_or(new);
         new.partition_epoch = PartitionEpoch(old.partition_epoch.0 + 1);
     }
     changed.insert(key, new);

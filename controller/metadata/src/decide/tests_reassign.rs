@@ -261,6 +261,26 @@ fn a_failed_directory_takes_only_its_own_replicas_away() {
 }
 
 #[test]
+fn an_unclean_election_waits_for_a_leader_that_is_only_interrupted() {
+    use ottla_proto::metadata::ResourceType;
+
+    use super::tests::SET;
+    use crate::image::{INTERRUPTED_DIRECTORY, LOST_DIRECTORY};
+
+    let image = with_directories(&four(), 1, &[directory(1)]);
+    let image = in_sync(&created(&image, assigned("t", &[(0, &[1, 2])])), &[1]).1;
+    let unclean = [(SET, "unclean.leader.election.enable", Some("true"))];
+    let image = alter(&image, ResourceType::Topic, "t", false, &unclean).1;
+    let leader = |image: &MetadataImage| partition(image, "t", 0).leader.map(|leader| leader.0);
+    let image = assign(&image, 1, &[(0, INTERRUPTED_DIRECTORY)]).1;
+    let situation = Situation { image: &image, properties: &BTreeMap::new(), seed: 1 };
+    assert_eq!((leader(&image), elect_leaderless(situation)), (None, Vec::new()));
+    assert_eq!(leader(&assign(&image, 1, &[(0, directory(1))]).1), Some(1));
+    assert_eq!(leader(&assign(&image, 1, &[(0, LOST_DIRECTORY)]).1), Some(2));
+    assert_eq!(leader(&fenced(&image, 1)), Some(2));
+}
+
+#[test]
 fn the_only_directory_takes_everything_away_even_what_is_not_assigned() {
     let image = with_directories(&four(), 1, &[directory(1)]);
     let image = fail(&created(&image, assigned("t", &[(0, &[1, 2])])), 1, &[directory(1)]);

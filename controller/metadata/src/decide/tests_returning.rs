@@ -230,3 +230,17 @@ fn only_the_present_registration_may_tell() {
     let refusal = decide(situation, &Command::ReportLogs(command)).unwrap_err();
     assert_eq!(refusal.code, ErrorCode::StaleBrokerEpoch);
 }
+
+/// The last replica in sync cannot open its log after a restart, for example because a file has the wrong owner.
+#[test]
+fn a_log_that_cannot_be_opened_is_not_taken_for_an_empty_one() {
+    let image = written(&[1, 2], "1");
+    let (_, image) = alter_partition(&image, alteration(&image, &[(1, 1)]));
+    let image = start(&fenced(&image, 1), 1, false);
+    let image = tell(&tell(&image, 1, (-1, -1, false)), 2, (0, 4, true));
+    assert_eq!(leads(&image), None);
+    let opened = tell(&image, 1, (0, 7, true));
+    assert_eq!((leads(&opened), t(&opened).recovering), (Some(1), false));
+    assert_eq!(leads(&tell(&image, 1, (-1, 0, false))), Some(2), "it was empty after all");
+    assert_eq!(leads(&elect(&image, true, &[("t", 0)]).1), Some(2));
+}

@@ -1,0 +1,145 @@
+//! Which Kafka clients have not read their answers yet, so that they bear the cost when memory is short, and others do not.
+//!
+//! The size of an answer is not known before it is built. So, at `ottla.network.memory.bytes`, a request waits if its client (a user at
+//! one address) has an unread answer of the same API on any connection. The API counts because many programs can share a user and an
+//! address. All other requests are carried out. If there are so many clients that their answers still reach twice the limit, each new
+//! answer closes the connections whose answers have been unread for the longest time.
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use tokio_util::sync::CancellationToken;
+
+use super::entrance::network;
+use super::memory::{COUNTED_BYTES_MIN, Charge};
+use super::{Memory, Principal};
+
+/// A client, and the code of an API.
+type Account = (Arc<str>, i16);
+
+#[derive(Debug)]
+struct UnreadAnswer {
+    bytes: usize,
+    close: CancellationToken,
+}
+
+/// The unread answers of all Kafka clients.
+#[derive(Debug, Default)]
+pub(super) struct Ledger {
+    next_number: u64,
+    /// The oldest first, without those that were given up.
+    answers: BTreeMap<u64, UnreadAnswer>,
+    /// Of `answers`.
+    bytes: usize,
+    /// How many answers are in memory; never 0.
+    counts: HashMap<Account, usize>,
+}
+
+/// The client at the other end of one connection.
+#[derive(Debug)]
+pub struct Recipient {
+    memory: &'static Memory,
+    client: Arc<str>,
+    close: CancellationToken,
+}
+
+impl Recipient {
+    /// `close` is cancelled when the connection has to give its memory back.
+    pub fn new(memory: &'static Memory, user: &Principal, address: IpAddr, close: CancellationToken) -> Self {
+        Self { memory, client: format!("{} {user}", network(address)).into(), close }
+    }
+
+    /// Whether a request of this API has to wait until the client has read earlier answers.
+    pub fn must_wait(&self, api: i16) -> bool {
+        self.memory.is_full()
+            && self.memory.ledger.lock().counts.contains_key(&(Arc::clone(&self.client), api))
+    }
+
+    /// Counts an answer until the charge is dropped; `None`: it is too small to count.
+    pub fn charge(&self, api: i16, bytes: usize) -> Option<AnswerCharge> {
+        if bytes < COUNTED_BYTES_MIN {
+            return None;
+        }
+        let memory = self.memory;
+        let mut ledger = memory.ledger.lock();
+        while ledger.bytes / 2 >= memory.max()
+            && let Some((_, oldest)) = ledger.answers.pop_first()
+        {
+            ledger.bytes -= oldest.bytes;
+            memory.stalled.add(usize::from(!oldest.close.is_cancelled()));
+            oldest.close.cancel();
+        }
+        let (number, account) = (ledger.next_number, (Arc::clone(&self.client), api));
+        ledger.next_number += 1;
+        ledger.bytes += bytes;
+        ledger.answers.insert(number, UnreadAnswer { bytes, close: self.close.clone() });
+        *ledger.counts.entry(account.clone()).or_default() += 1;
+        Some(AnswerCharge { memory, number, account, _charge: memory.charge_all(bytes) })
+    }
+}
+
+/// The memory of one unread answer.
+#[derive(Debug)]
+pub struct AnswerCharge {
+    memory: &'static Memory,
+    number: u64,
+    account: Account,
+    _charge: Charge,
+}
+
+impl Drop for AnswerCharge {
+    fn drop(&mut self) {
+        let mut ledger = self.memory.ledger.lock();
+        if let Some(answer) = ledger.answers.remove(&self.number) {
+            ledger.bytes -= answer.bytes;
+        }
+        match ledger.counts.get_mut(&self.account) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => {
+                ledger.counts.remove(&self.account);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BYTES_MAX: usize = 100_000;
+
+    fn recipients<const COUNT: usize>(hosts: [u8; COUNT]) -> [Recipient; COUNT] {
+        let memory: &'static Memory = Box::leak(Box::default());
+        memory.set_max(BYTES_MAX);
+        let user = Principal::anonymous();
+        hosts.map(|host| Recipient::new(memory, &user, [10, 0, 0, host].into(), CancellationToken::new()))
+    }
+
+    #[test]
+    fn only_the_client_that_has_not_read_such_an_answer_waits() {
+        let [greedy, same, other] = recipients([1, 1, 2]);
+        let first = greedy.charge(15, BYTES_MAX / 2);
+        assert!(!same.must_wait(15), "there is memory left");
+        let second = greedy.charge(15, 5 * BYTES_MAX);
+        drop(first);
+        assert_eq!([same.must_wait(15), same.must_wait(3), other.must_wait(15)], [true, false, false]);
+        assert!(!greedy.memory.is_full_of_requests(), "others can still send large requests");
+        drop(second);
+        let ledger = greedy.memory.ledger.lock();
+        assert_eq!(
+            (greedy.memory.held(), ledger.bytes, ledger.answers.len(), ledger.counts.len()),
+            (0, 0, 0, 0)
+        );
+    }
+
+    #[test]
+    fn at_twice_the_limit_the_oldest_answers_make_room() {
+        let all = recipients([1, 2, 3, 4]);
+        let held = all.each_ref().map(|one| one.charge(15, BYTES_MAX));
+        assert!(all[3].charge(3, COUNTED_BYTES_MIN - 1).is_none());
+        assert_eq!(all.each_ref().map(|one| one.close.is_cancelled()), [true, true, false, false]);
+        drop(held);
+        assert_eq!((all[0].memory.held(), all[0].memory.ledger.lock().bytes), (0, 0));
+    }
+}

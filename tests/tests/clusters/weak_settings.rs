@@ -1,0 +1,63 @@
+//! What `docs/guarantees.md` promises for `min.insync.replicas=1` and for `acks=1`.
+
+use std::fs::{self, File};
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::ensure;
+use ottla_tests::{Cluster, Connection, eventually};
+use ottla_wire::error_code::ErrorCode;
+
+const PATIENCE: Duration = Duration::from_secs(120);
+
+fn cut_in_half(log: &Path) {
+    let file = File::options().write(true).open(log.join("00000000000000000000.log")).unwrap();
+    file.set_len(file.metadata().unwrap().len() / 2).unwrap();
+}
+
+fn remove(log: &Path) {
+    fs::remove_dir_all(log).unwrap();
+}
+
+/// Writes one record with `acks=1` and one with `acks=all`, which shows that all replicas have both. Returns the leader.
+fn write_both(cluster: &mut Cluster, round: usize) -> i32 {
+    eventually(PATIENCE, "three replicas have the records", || {
+        cluster.await_in_sync("t", 3, PATIENCE)?;
+        let leader = cluster.leader("t", 0)?;
+        let mut connection = Connection::open(&cluster.node(leader)?.kafka(), PATIENCE)?;
+        for acks in [1, -1] {
+            let error = connection.produce("t", 0, acks, &format!("{round}/{acks}"))?.error;
+            ensure!(error == ErrorCode::None, "{error:?}");
+        }
+        cluster.await_in_sync("t", 3, PATIENCE)?;
+        Ok(Some(leader))
+    })
+    .unwrap()
+}
+
+#[test]
+fn records_that_another_replica_has_survive_the_leaders_disk() {
+    type Loss = fn(&Path);
+    let rounds: [(bool, Loss); 5] =
+        [(false, |_| ()), (false, cut_in_half), (false, remove), (true, |_| ()), (true, cut_in_half)];
+    let mut cluster = Cluster::start(3, &[]).unwrap();
+    cluster.create_topic("t", 1, 3, &["min.insync.replicas=1"]).unwrap();
+    for (round, (kills_all, lose)) in rounds.into_iter().enumerate() {
+        let leader = write_both(&mut cluster, round);
+        let killed: Vec<i32> = (1..=3).filter(|id| kills_all || *id == leader).collect();
+        for id in &killed {
+            cluster.node(*id).unwrap().kill().unwrap();
+        }
+        lose(&cluster.node(leader).unwrap().data_directory().join("t-0"));
+        for id in &killed {
+            cluster.node(*id).unwrap().start().unwrap();
+        }
+        cluster.await_brokers(3).unwrap();
+    }
+    write_both(&mut cluster, rounds.len());
+    let read = cluster.ottla(&["consume", "t", "--from", "beginning", "--exit-at-end", "--format", "%v\n"]);
+    let read = read.unwrap().ok().unwrap().stdout;
+    for value in (0..rounds.len()).flat_map(|round| [format!("{round}/1"), format!("{round}/-1")]) {
+        assert!(read.lines().any(|line| line == value), "{value} is lost:\n{read}");
+    }
+}
