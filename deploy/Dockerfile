@@ -32,7 +32,7 @@ USER 65532:65532
 WORKDIR /var/lib/ottla
 ENV PATH=/ OTTLA_LOG_DIRS=/var/lib/ottla/data OTTLA_LOG_FORMAT=json
 VOLUME /var/lib/ottla
-EXPOSE 9092 9093 9644
+EXPOSE 8081 8082 9092 9093 9644
 STOPSIGNAL SIGTERM
 HEALTHCHECK --interval=10s --timeout=5s --start-period=60s --retries=3 \
     CMD ["/ottla", "cluster", "await", "--local", "--quiet", "--timeout", "2s"]

@@ -54,6 +54,8 @@ services:
       - "${OTTLA_BIND}:${KAFKA_PORT_1}:9092"
       - "${OTTLA_BIND}:${GRPC_PORT_1}:9093"
       - "${OTTLA_BIND}:${HTTP_PORT_1}:9644"
+      - "${OTTLA_BIND}:${REGISTRY_PORT_1}:8081"
+      - "${OTTLA_BIND}:${REST_PORT_1}:8082"
     volumes: ["data-1:/var/lib/ottla", "cluster:/run/ottla"]
 
   ottla-2:
@@ -68,6 +70,8 @@ services:
       - "${OTTLA_BIND}:${KAFKA_PORT_2}:9092"
       - "${OTTLA_BIND}:${GRPC_PORT_2}:9093"
       - "${OTTLA_BIND}:${HTTP_PORT_2}:9644"
+      - "${OTTLA_BIND}:${REGISTRY_PORT_2}:8081"
+      - "${OTTLA_BIND}:${REST_PORT_2}:8082"
     volumes: ["data-2:/var/lib/ottla", "cluster:/run/ottla"]
 
   ottla-3:
@@ -82,6 +86,8 @@ services:
       - "${OTTLA_BIND}:${KAFKA_PORT_3}:9092"
       - "${OTTLA_BIND}:${GRPC_PORT_3}:9093"
       - "${OTTLA_BIND}:${HTTP_PORT_3}:9644"
+      - "${OTTLA_BIND}:${REGISTRY_PORT_3}:8081"
+      - "${OTTLA_BIND}:${REST_PORT_3}:8082"
     volumes: ["data-3:/var/lib/ottla", "cluster:/run/ottla"]
 
   prometheus:

@@ -9,7 +9,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::command::{Output, ottla};
-use crate::node::Node;
+use crate::node::{Node, PORTS};
 
 /// A cluster may take this long to be whole.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -45,11 +45,11 @@ impl Cluster {
     /// As [`Self::prepare`], with one node at each of these addresses.
     pub fn prepare_at(hosts: &[String], extra: &[(&str, &str)]) -> Result<Self> {
         let directory = tempfile::Builder::new().prefix("ottla-test-").tempdir()?;
-        let ports = free_ports(3 * hosts.len())?;
+        let ports = free_ports(PORTS * hosts.len())?;
         let mut nodes = Vec::new();
-        for ((id, host), ports) in (1..).zip(hosts).zip(ports.chunks_exact(3)) {
+        for ((id, host), ports) in (1..).zip(hosts).zip(ports.chunks_exact(PORTS)) {
             let path = directory.path().join(format!("node-{id}"));
-            nodes.push(Node::new(id, host, [ports[0], ports[1], ports[2]], path)?);
+            nodes.push(Node::new(id, host, ports.try_into()?, path)?);
         }
         let cluster = Self { nodes, directory };
         for node in &cluster.nodes {
@@ -76,6 +76,8 @@ impl Cluster {
             ("offsets.topic.replication.factor", replicas.clone()),
             ("group.initial.rebalance.delay.ms", "0".into()),
             ("ottla.http.listener", node.http()),
+            ("ottla.registry.listener", node.registry()),
+            ("ottla.rest.listener", node.rest()),
         ]
         .into_iter()
         .map(|(name, value)| (name.to_owned(), value))
@@ -89,11 +91,11 @@ impl Cluster {
     /// not start it. `extra` wins over what nodes usually have.
     pub fn add_newcomer(&mut self, extra: &[(&str, &str)]) -> Result<i32> {
         let id = self.nodes.iter().map(|node| node.id).max().unwrap_or(0) + 1;
-        let ports = free_ports(3)?;
+        let ports = free_ports(PORTS)?;
         let node = Node::new(
             id,
             LOOPBACK,
-            [ports[0], ports[1], ports[2]],
+            ports.as_slice().try_into()?,
             self.directory.path().join(format!("node-{id}")),
         )?;
         let servers: Vec<String> = self.nodes.iter().map(Node::grpc).collect();

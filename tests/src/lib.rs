@@ -7,6 +7,7 @@
 mod cluster;
 mod command;
 mod connection;
+mod curl;
 mod dice;
 mod files;
 mod network;
@@ -18,6 +19,7 @@ mod verify;
 pub use cluster::{Cluster, eventually, from_environment};
 pub use command::{Output, binary, ottla};
 pub use connection::{Connection, Produced, call_once};
+pub use curl::{HttpAnswer, curl};
 pub use dice::Dice;
 pub use files::FileTable;
 pub use network::{Network, Traffic};

@@ -15,6 +15,9 @@ use crate::command::binary;
 /// A node may take this long to stop when asked to.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Ports that a node listens on.
+pub(crate) const PORTS: usize = 5;
+
 /// One node of a cluster.
 #[derive(Debug)]
 pub struct Node {
@@ -26,6 +29,10 @@ pub struct Node {
     pub grpc_port: u16,
     /// Port of its HTTP listener.
     pub http_port: u16,
+    /// Port of its schema registry.
+    pub registry_port: u16,
+    /// Port of its REST API.
+    pub rest_port: u16,
     /// The address of its listeners.
     host: String,
     directory: PathBuf,
@@ -37,14 +44,16 @@ pub struct Node {
 }
 
 impl Node {
-    pub(crate) fn new(id: i32, host: &str, ports: [u16; 3], directory: PathBuf) -> Result<Self> {
+    pub(crate) fn new(id: i32, host: &str, ports: [u16; PORTS], directory: PathBuf) -> Result<Self> {
         std::fs::create_dir_all(&directory)?;
-        let [kafka_port, grpc_port, http_port] = ports;
+        let [kafka_port, grpc_port, http_port, registry_port, rest_port] = ports;
         Ok(Self {
             id,
             kafka_port,
             grpc_port,
             http_port,
+            registry_port,
+            rest_port,
             host: host.to_owned(),
             directory,
             runner: Vec::new(),
@@ -99,6 +108,16 @@ impl Node {
     /// Its HTTP address.
     pub fn http(&self) -> String {
         format!("{}:{}", self.host, self.http_port)
+    }
+
+    /// The address of its schema registry.
+    pub fn registry(&self) -> String {
+        format!("{}:{}", self.host, self.registry_port)
+    }
+
+    /// The address of its REST API.
+    pub fn rest(&self) -> String {
+        format!("{}:{}", self.host, self.rest_port)
     }
 
     /// The number of its process.

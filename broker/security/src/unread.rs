@@ -1,4 +1,4 @@
-//! How much of its answers a caller of the gRPC port or the console has not read yet.
+//! How much of its answers a caller of the gRPC port or an HTTP port has not read yet.
 //!
 //! HTTP/2 lets a client send a thousand requests over one connection and read nothing, and an answer of the console can have 10 MB. These
 //! answers stay in memory. So they count towards `ottla.network.memory.bytes`, as those of Kafka clients do, and a connection that makes no
@@ -56,11 +56,13 @@ impl Unread {
     /// Counts a part of an answer until all its bytes are written. `None`: there is no memory for it. If the client has read its
     /// earlier answers, it gets one even when memory is low.
     pub fn hold(self: &Arc<Self>, bytes: Bytes) -> Option<Bytes> {
+        self.has_room().then(|| self.count(bytes))
+    }
+
+    /// Whether there is memory for another answer.
+    pub fn has_room(&self) -> bool {
         let has_some = self.held_bytes.load(Ordering::Relaxed) > 0;
-        if self.memory.is_exhausted() || (has_some && self.memory.is_full()) {
-            return None;
-        }
-        Some(self.count(bytes))
+        !(self.memory.is_exhausted() || (has_some && self.memory.is_full()))
     }
 
     /// Like [`Self::hold`], for the later parts of an answer that has begun.

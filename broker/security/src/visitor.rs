@@ -6,6 +6,7 @@ use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -27,13 +28,26 @@ const QUIET_MAX: Duration = Duration::from_secs(75);
 /// Bytes that HTTP/2 begins with at least: its greeting and the head of the client's settings. After that pings show who is there.
 const HTTP2_BEGINNING_BYTES: usize = 33;
 
+/// Tells an HTTP connection that its caller was let in, so that its first request can wait as long as later ones.
+#[derive(Debug, Clone, Default)]
+pub struct Admission(Arc<AtomicBool>);
+
+impl Admission {
+    /// The caller was let in.
+    pub fn grant(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
 /// See the module.
 pub struct Visitor {
     socket: TcpStream,
     guest: Guest,
     port: Port,
     received_bytes: usize,
-    is_answered: bool,
+    /// On an HTTP port: it has got an answer, or was let in.
+    is_settled: bool,
+    admission: Admission,
     came: Instant,
     active: Instant,
     alarm: Pin<Box<Sleep>>,
@@ -49,7 +63,8 @@ impl Visitor {
             socket,
             port,
             received_bytes: 0,
-            is_answered: false,
+            is_settled: false,
+            admission: Admission::default(),
             came,
             active: came,
             alarm: Box::pin(tokio::time::sleep(FIRST_BYTE_MAX)),
@@ -64,6 +79,11 @@ impl Visitor {
         &self.unread
     }
 
+    /// For the server that checks its login.
+    pub fn admission(&self) -> Admission {
+        self.admission.clone()
+    }
+
     /// As of the socket.
     pub fn set_nodelay(&self, is_on: bool) -> io::Result<()> {
         self.socket.set_nodelay(is_on)
@@ -76,7 +96,7 @@ impl Visitor {
             Port::Nodes => {
                 (self.received_bytes < HTTP2_BEGINNING_BYTES).then_some(self.came + FIRST_REQUEST_MAX)
             }
-            Port::Clients if !self.is_answered => Some(self.came + FIRST_REQUEST_MAX),
+            Port::Clients if !self.is_settled => Some(self.came + FIRST_REQUEST_MAX),
             Port::Clients => Some(self.active + QUIET_MAX),
         }
     }
@@ -88,6 +108,9 @@ impl Visitor {
                 io::ErrorKind::ConnectionAborted,
                 "closed to make room for others, or because the client does not read its responses",
             ));
+        }
+        if self.admission.0.load(Ordering::Relaxed) {
+            self.settle();
         }
         while let Some(due) = self.due() {
             if due <= Instant::now() {
@@ -127,11 +150,15 @@ impl Visitor {
             Poll::Ready(Err(_)) => {}
         }
         self.active = Instant::now();
-        if self.port == Port::Clients && !self.is_answered {
-            self.is_answered = true;
+        self.settle();
+        written
+    }
+
+    fn settle(&mut self) {
+        if self.port == Port::Clients && !self.is_settled {
+            self.is_settled = true;
             self.guest.settle();
         }
-        written
     }
 }
 
@@ -190,5 +217,33 @@ impl Connected for Visitor {
     fn connect_info(&self) -> TcpConnectInfo {
         let of = |address: io::Result<SocketAddr>| address.ok();
         TcpConnectInfo { local_addr: of(self.socket.local_addr()), remote_addr: of(self.socket.peer_addr()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::Waker;
+
+    use tokio::net::TcpListener;
+    use tokio_util::sync::CancellationToken;
+
+    use super::*;
+    use crate::Entrance;
+
+    #[tokio::test]
+    async fn the_first_request_of_a_caller_who_was_let_in_can_wait_longer() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let guest = Entrance::of_process().enter(address.ip(), Port::Clients, CancellationToken::new());
+        let socket = TcpStream::connect(address).await.unwrap();
+        let mut visitor = Visitor::new(socket, guest.unwrap(), Port::Clients);
+        let mut task = Context::from_waker(Waker::noop());
+        visitor.received(100);
+        visitor.came -= FIRST_REQUEST_MAX;
+        assert!(visitor.poll_end(&mut task).is_ready());
+        visitor.admission().grant();
+        assert!(visitor.poll_end(&mut task).is_pending());
+        visitor.active -= QUIET_MAX;
+        assert!(visitor.poll_end(&mut task).is_ready());
     }
 }

@@ -1,9 +1,12 @@
 //! `ottla dev`: a whole cluster in one process.
 
+use std::fmt::Write as _;
 use std::io::IsTerminal;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use anyhow::Context;
+use ottla_admin::http::ClientApi;
 use ottla_link::{ControlRuntime, control_runtime};
 use serde_json::json;
 
@@ -11,7 +14,8 @@ use crate::failure::{Failure, Failures};
 use crate::node_config::{self, LogFormat, NodeConfig};
 use crate::output::{Format, Output, print};
 use crate::parse::name_value;
-use crate::server::node::{Node, Ports};
+use crate::server::node::Node;
+use crate::server::ports::Ports;
 use crate::server::{logging, signals::Stop};
 
 /// Ports of the next node are so much higher.
@@ -41,9 +45,31 @@ pub(crate) struct Dev {
     /// HTTP port of the first node; 0 picks free ports
     #[arg(long, default_value_t = 9644)]
     http_port: u16,
+    /// Schema registry port of the first node; 0 picks free ports [default: 8081 if it is free, or 0 with --kafka-port 0]
+    #[arg(long)]
+    registry_port: Option<u16>,
+    /// REST API port of the first node; 0 picks free ports [default: 8082 if it is free, or 0 with --kafka-port 0]
+    #[arg(long)]
+    rest_port: Option<u16>,
     /// Property to set on every node
     #[arg(long, value_name = "NAME=VALUE", value_parser = name_value)]
     set: Vec<(String, String)>,
+}
+
+/// The ports of one node.
+#[derive(Debug)]
+struct NodePorts {
+    kafka: u16,
+    grpc: u16,
+    http: u16,
+    /// Of the APIs whose ports are not left to the default.
+    clients: Vec<(ClientApi, u16)>,
+}
+
+impl NodePorts {
+    fn has(&self, port: u16) -> bool {
+        [self.kafka, self.grpc, self.http].contains(&port) || self.clients.iter().any(|(_, own)| *own == port)
+    }
 }
 
 /// A data directory that goes with the process.
@@ -129,15 +155,15 @@ impl Dev {
         };
         let voters: Vec<String> = (1..=controllers)
             .zip(&ports)
-            .map(|(id, [_, grpc, _])| format!("{id}@127.0.0.1:{grpc}"))
+            .map(|(id, NodePorts { grpc, .. })| format!("{id}@127.0.0.1:{grpc}"))
             .collect();
         let replicas = self.nodes.min(3);
         let isr = if replicas == 3 { 2 } else { 1 };
         let mut configs = Vec::new();
-        for (id, [kafka, grpc, http]) in (1..=self.nodes).zip(ports) {
+        for (id, NodePorts { kafka, grpc, http, clients }) in (1..=self.nodes).zip(&ports) {
             let roles = if id <= controllers { "broker,controller" } else { "broker" };
             // All nodes stop together: nobody would be left to take leadership over.
-            let text = format!(
+            let mut text = format!(
                 "process.roles={roles}\nnode.id={id}\ncontroller.quorum.voters={}\n\
                  listeners=PLAINTEXT://127.0.0.1:{kafka},CONTROLLER://127.0.0.1:{grpc}\n\
                  advertised.listeners=PLAINTEXT://127.0.0.1:{kafka}\ncontroller.listener.names=CONTROLLER\n\
@@ -153,17 +179,20 @@ impl Dev {
                 data.join(format!("node-{id}")).display(),
                 data.join("cluster-secret").display(),
             );
+            for (api, port) in clients {
+                writeln!(text, "{}=127.0.0.1:{port}", api.property())?;
+            }
             let (config, findings) = NodeConfig::load(&text, node_config::environment(), &self.set);
             Failures::check(
                 findings.problems.iter().map(|problem| Failure::usage(problem.to_string())).collect(),
             )?;
-            configs.extend(config);
+            configs.extend(config.map(|config| with_own_defaults(config, id, &ports)));
         }
         Ok(configs)
     }
 
-    /// Kafka, gRPC and HTTP port of each node. Errors name the option to change.
-    fn ports(&self) -> anyhow::Result<Vec<[u16; 3]>> {
+    /// The ports of each node. Errors name the option to change.
+    fn ports(&self) -> anyhow::Result<Vec<NodePorts>> {
         // Sockets are held until all are chosen, so that no port is chosen twice.
         let mut held = Vec::new();
         let mut port = |first: u16, node: u16, option: &str| -> anyhow::Result<u16> {
@@ -190,14 +219,37 @@ impl Dev {
         };
         (0..self.nodes)
             .map(|node| {
-                Ok([
-                    port(self.kafka_port, node, "--kafka-port")?,
-                    port(self.grpc_port, node, "--grpc-port")?,
-                    port(self.http_port, node, "--http-port")?,
-                ])
+                let mut ports = NodePorts {
+                    kafka: port(self.kafka_port, node, "--kafka-port")?,
+                    grpc: port(self.grpc_port, node, "--grpc-port")?,
+                    http: port(self.http_port, node, "--http-port")?,
+                    clients: Vec::new(),
+                };
+                for (api, first, option) in [
+                    (ClientApi::Registry, self.registry_port, "--registry-port"),
+                    (ClientApi::Rest, self.rest_port, "--rest-port"),
+                ] {
+                    if let Some(first) = first.or((self.kafka_port == 0).then_some(0)) {
+                        ports.clients.push((api, port(first, node, option)?));
+                    }
+                }
+                Ok(ports)
             })
             .collect()
     }
+}
+
+/// Gives each node its own default ports. They remain defaults, so the node does without one that is taken.
+fn with_own_defaults(mut config: NodeConfig, id: u16, chosen: &[NodePorts]) -> NodeConfig {
+    for port in config.client_ports.iter_mut().filter(|port| port.is_default) {
+        port.http.address.port += PORT_STEP * (id - 1);
+        // So that the node's settings show the real port.
+        Arc::make_mut(&mut config.properties).insert(port.api.property().to_owned(), port.http.to_string());
+    }
+    config
+        .client_ports
+        .retain(|port| !port.is_default || !chosen.iter().any(|node| node.has(port.http.address.port)));
+    config
 }
 
 /// Refuses to start a part of the cluster that is in the directory: its other controllers would be waited for, in vain. More nodes than
@@ -217,11 +269,15 @@ fn announce(nodes: &[Node], output: Output) -> anyhow::Result<()> {
     let kafka: Vec<&str> = nodes.iter().flat_map(|node| &node.kafka).map(String::as_str).collect();
     let grpc: Vec<&str> = nodes.iter().filter_map(|node| node.grpc.as_deref()).collect();
     let http: Vec<&str> = nodes.iter().filter_map(|node| node.http.as_deref()).collect();
+    let [registry, rest] = [ClientApi::Registry, ClientApi::Rest]
+        .map(|api| nodes.iter().filter_map(|node| node.client_ports.address(api)).collect::<Vec<_>>());
     if output.format == Format::Json {
-        return print(&format!("{}\n", json!({ "ready": true, "kafka": kafka, "grpc": grpc, "http": http })));
+        let document = json!({ "ready": true, "kafka": kafka, "grpc": grpc, "http": http, "registry": registry, "rest": rest });
+        return print(&format!("{document}\n"));
     }
-    let (kafka, grpc, http) = (kafka.join(","), grpc.join(","), http.join(","));
-    print(&format!("ready  kafka={kafka}  grpc={grpc}  http={http}\n"))?;
+    let [kafka, grpc, http, registry, rest] = [kafka, grpc, http, registry, rest]
+        .map(|all| if all.is_empty() { "off".to_owned() } else { all.join(",") });
+    print(&format!("ready  kafka={kafka}  grpc={grpc}  http={http}  registry={registry}  rest={rest}\n"))?;
     if std::io::stdout().is_terminal() {
         print(
             "\ntry:\n  ottla topic create hello --partitions 3\n  echo 'first words' | ottla produce hello\n  ottla consume hello --from beginning --exit-at-end\n",
@@ -244,14 +300,29 @@ mod tests {
     fn an_error_about_a_port_names_the_option_to_change() {
         let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let taken = taken.local_addr().map(|address| (taken, address.port().to_string())).unwrap();
-        for option in ["--kafka-port", "--grpc-port", "--http-port"] {
-            let ports = ["--kafka-port", "--grpc-port", "--http-port"]
-                .map(|name| format!("{name}={}", if name == option { &*taken.1 } else { "0" }));
+        let options = ["--kafka-port", "--grpc-port", "--http-port", "--registry-port", "--rest-port"];
+        for option in options {
+            let ports =
+                options.map(|name| format!("{name}={}", if name == option { &*taken.1 } else { "0" }));
             let line = std::iter::once("dev".to_owned()).chain(ports);
             let error = <Line as clap::Parser>::parse_from(line).dev.ports().unwrap_err();
             let text = crate::failure::messages(&error).join(" ");
             assert!(text.contains(&taken.1) && text.contains(&format!("with {option}")), "{text}");
         }
+    }
+
+    #[test]
+    fn each_node_has_its_own_registry_and_rest_ports() {
+        let line = ["dev", "--nodes=2", "--kafka-port=0", "--grpc-port=0", "--http-port=0"];
+        let dev = <Line as clap::Parser>::parse_from(line).dev;
+        let mut config = dev.configs(std::path::Path::new("/data")).unwrap().remove(1);
+        assert_eq!(config.client_ports.iter().filter(|port| !port.is_default).count(), 2, "free ports");
+        for (port, number) in config.client_ports.iter_mut().zip([8081, 8082]) {
+            (port.is_default, port.http.address.port) = (true, number);
+        }
+        let chosen = NodePorts { kafka: 8182, grpc: 1, http: 2, clients: Vec::new() };
+        let ports = with_own_defaults(config, 2, &[chosen]).client_ports;
+        assert_eq!(ports.iter().map(|port| port.http.to_string()).collect::<Vec<_>>(), ["127.0.0.1:8181"]);
     }
 
     #[test]

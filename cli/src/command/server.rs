@@ -16,7 +16,8 @@ use crate::scram::FirstUser;
 use crate::secret_files::secret_files;
 use crate::server::adopt::Beginning;
 use crate::server::claims::{self, Claims};
-use crate::server::node::{Node, Ports};
+use crate::server::node::Node;
+use crate::server::ports::Ports;
 use crate::server::signals::Stop;
 use crate::server::{limits, logging};
 

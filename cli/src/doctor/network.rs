@@ -17,6 +17,9 @@ fn port_of(port: &Port, node_runs: bool) -> Finding {
     let check = format!("port {} of {}", port.address, port.name);
     match &port.refused {
         None => Finding::ok(check, "free"),
+        Some(_) if node_runs && port.is_optional => {
+            Finding::ok(check, "in use; if another process has it, the node's log says so")
+        }
         Some(_) if node_runs => Finding::ok(check, "used by the node running here"),
         Some(reason) => {
             let number = port.address.rsplit_once(':').map_or("", |(_, number)| number);
@@ -29,7 +32,12 @@ fn port_of(port: &Port, node_runs: bool) -> Finding {
                  AmbientCapabilities=CAP_NET_BIND_SERVICE in the unit"
                     .to_owned()
             };
-            Finding::bad(Level::Problem, check, reason.clone(), "the node cannot start without it", mend)
+            let (level, effect) = if port.is_optional {
+                (Level::Advice, "the node starts without this port")
+            } else {
+                (Level::Problem, "the node cannot start without it")
+            };
+            Finding::bad(level, check, reason.clone(), effect, mend)
         }
     }
 }
@@ -99,6 +107,7 @@ mod tests {
             let port = Port {
                 name: "PLAINTEXT".into(),
                 address: "0.0.0.0:9092".into(),
+                is_optional: false,
                 refused: refused.map(str::to_owned),
             };
             check(&Readings { ports: vec![port], node_runs, ..Readings::default() }).remove(0)
@@ -110,6 +119,13 @@ mod tests {
         assert!(taken.mend.unwrap().contains("sport = :9092"));
         let refused = port(Some("Permission denied"), false);
         assert!(!refused.mend.unwrap().contains("ss -ltnp"), "nobody has it");
+    }
+
+    #[test]
+    fn a_default_port_that_is_taken_is_no_problem() {
+        let (name, address) = ("ottla.registry.listener".into(), "0.0.0.0:8081".into());
+        let port = Port { name, address, is_optional: true, refused: Some(TAKEN.into()) };
+        assert_eq!(port_of(&port, false).level, Level::Advice);
     }
 
     #[test]

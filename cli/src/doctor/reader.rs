@@ -81,6 +81,13 @@ fn add_node(readings: &mut Readings, config: &NodeConfig) {
     let http = "HTTP".to_owned();
     let all = kafka.chain(grpc).chain(config.http.iter().map(|bound| (&http, &bound.address)));
     readings.ports = all.map(|(name, address)| port(name, address)).collect();
+    for wanted in &config.client_ports {
+        readings.ports.push(Port {
+            is_optional: wanted.is_default,
+            ..port(wanted.api.property(), &wanted.http.address)
+        });
+    }
+    readings.client_ports.clone_from(&config.client_ports);
     let own = config.voters.iter().find(|(id, _)| *id == config.node_id).map(|(_, address)| address);
     let others = config.controllers.iter().filter(|address| Some(*address) != own);
     // Every peer in a thread of its own: those that do not answer are waited for at the same time.
@@ -259,7 +266,7 @@ fn port(name: &str, address: &Address) -> Port {
         _ => error.to_string(),
     });
     let address = Address { host: host.to_owned(), port: address.port }.to_string();
-    Port { name: name.to_owned(), address, refused }
+    Port { name: name.to_owned(), address, is_optional: false, refused }
 }
 
 fn peer(address: &Address, http: Option<HttpAddress>) -> Peer {

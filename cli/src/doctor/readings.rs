@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use ottla_security::SecurityProtocol;
 
+use crate::node_config::ClientListener;
 use crate::secret_files::SecretFile;
 
 /// Everything that was read, at one time.
@@ -34,6 +35,8 @@ pub(crate) struct Readings {
     pub(crate) peers: Vec<Peer>,
     pub(crate) certificates: Vec<Certificate>,
     pub(crate) listeners: Vec<Listening>,
+    /// The schema registry and the REST API.
+    pub(crate) client_ports: Vec<ClientListener>,
     pub(crate) secret_files: Vec<SecretFile>,
     /// Seconds since 1970.
     pub(crate) now_s: i64,
@@ -80,6 +83,8 @@ pub(crate) struct Port {
     /// The listener's name.
     pub(crate) name: String,
     pub(crate) address: String,
+    /// The node starts without it if it cannot be bound.
+    pub(crate) is_optional: bool,
     /// Why it cannot be bound.
     pub(crate) refused: Option<String>,
 }

@@ -4,7 +4,7 @@ use ottla_metadata::config::{get_list, get_string};
 use ottla_security::SecurityProtocol;
 
 use super::{Finding, Level, Readings};
-use crate::node_config::{HttpAddress, is_local};
+use crate::node_config::{ClientListener, HttpAddress, is_local};
 use crate::secret_files::SecretFile;
 
 const AUTHORIZER: &str = "authorizer.class.name";
@@ -18,6 +18,7 @@ pub(super) fn check(readings: &Readings) -> Vec<Finding> {
     if !readings.listeners.is_empty() {
         findings.extend(listeners(readings));
         findings.extend(http(readings));
+        findings.extend(readings.client_ports.iter().map(|port| client_port(port, readings)));
         findings.extend(rules(readings));
     }
     findings
@@ -96,6 +97,31 @@ fn http(readings: &Readings) -> Option<Finding> {
         "passwords that you type into the console cross the network unencrypted",
         format!("set {NAME}=https://{}, or use an address that only this machine can reach", bound.address),
     ))
+}
+
+/// The schema registry and the REST API should be as well protected as the Kafka listeners.
+fn client_port(port: &ClientListener, readings: &Readings) -> Finding {
+    let (name, address) = (port.api.property(), &port.http.address);
+    if port.http.is_tls {
+        return Finding::ok(name, format!("TLS on {address}"));
+    }
+    let found = format!("unencrypted on {address}");
+    if is_local(&address.host) {
+        return Finding::ok(name, format!("{found}: only this machine can connect"));
+    }
+    let mut kafka = readings.listeners.iter().filter(|listener| !listener.is_controller);
+    if kafka.all(|listener| listener.protocol == SecurityProtocol::Plaintext) {
+        let effect = format!("anyone who can connect can use the {}", port.api.name());
+        return Finding::bad(Level::Advice, name, found, effect, SECURE_IT);
+    }
+    let mend = format!("set {name}=https://{address}, or leave it empty to disable the port");
+    Finding::bad(
+        Level::Warning,
+        name,
+        found,
+        "passwords, tokens and data cross the network unencrypted",
+        mend,
+    )
 }
 
 fn rules(readings: &Readings) -> Vec<Finding> {
@@ -222,6 +248,19 @@ mod tests {
             levels(&readings(vec![listening("A", "h", SaslSsl)], &rules[..3])),
             [Level::Ok, Level::Advice]
         );
+    }
+
+    #[test]
+    fn a_registry_that_is_less_protected_than_kafka_is_told() {
+        use SecurityProtocol::{Plaintext, SaslPlaintext, Ssl};
+        let of = |address, protocol| {
+            let (api, http) = (ottla_admin::http::ClientApi::Registry, HttpAddress::parse(address).unwrap());
+            let port = ClientListener { api, http, is_default: false };
+            client_port(&port, &readings(vec![listening("A", "", protocol)], &[])).level
+        };
+        assert_eq!([of("https://:1", Ssl), of("127.0.0.1:1", Ssl)], [Level::Ok; 2]);
+        assert_eq!([of(":1", Ssl), of(":1", SaslPlaintext)], [Level::Warning; 2]);
+        assert_eq!(of(":1", Plaintext), Level::Advice);
     }
 
     #[test]

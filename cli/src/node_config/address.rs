@@ -31,6 +31,13 @@ impl Address {
         Ok(Self { host: host.to_owned(), port })
     }
 
+    /// Whether only one of the two can be bound.
+    pub(super) fn overlaps(&self, other: &Self) -> bool {
+        self.port != 0
+            && self.port == other.port
+            && (self.host == other.host || self.is_wildcard() || other.is_wildcard())
+    }
+
     /// Whether it stands for every address of the machine, so that nobody can be sent there.
     pub(crate) fn is_wildcard(&self) -> bool {
         matches!(self.host.as_str(), "" | "0.0.0.0" | "::")

@@ -3,6 +3,7 @@
 //! Defaults come first, then the file, then the environment, then `--set`. Later values override earlier ones.
 
 mod address;
+mod client_ports;
 mod network;
 mod pod;
 mod quorum;
@@ -20,6 +21,7 @@ use ottla_metadata::config::{get_list, get_string};
 use ottla_security::SecurityProtocol;
 
 pub(crate) use self::address::{Address, HttpAddress, Listener, is_local};
+pub(crate) use self::client_ports::ClientListener;
 use self::network::Network;
 use self::settings::Settings;
 pub(crate) use self::settings::{Findings, Origin, Problem};
@@ -74,6 +76,8 @@ pub(crate) struct NodeConfig {
     pub(crate) metadata_dir: PathBuf,
     /// `None`: no HTTP port.
     pub(crate) http: Option<HttpAddress>,
+    /// The schema registry and the REST API, if they are on.
+    pub(crate) client_ports: Vec<ClientListener>,
     /// By what the nodes of the cluster know one another.
     pub(crate) secret: NodeSecret,
     pub(crate) log_format: LogFormat,
@@ -112,6 +116,11 @@ impl NodeConfig {
         self.protocols.get(listener).copied().unwrap_or_default()
     }
 
+    /// Whether any HTTP port uses TLS. They share the settings for it.
+    pub(crate) fn has_https(&self) -> bool {
+        has_https(self.http.as_ref(), &self.client_ports)
+    }
+
     /// Reads and checks. With problems there is no configuration.
     pub(crate) fn load(
         text: &str,
@@ -138,12 +147,14 @@ impl NodeConfig {
         let log_dirs = log_dirs(settings, findings);
         let network = Network::read(settings, roles, findings);
         let http = http(settings, &network, findings);
-        security::check(settings, &network, http.as_ref(), findings);
+        let client_ports = client_ports::read(settings, &network, http.as_ref(), findings);
+        let has_https = has_https(http.as_ref(), &client_ports);
+        security::check(settings, &network, has_https, findings);
         let quorum = quorum::read(settings, roles, node_id, network.grpc.as_ref(), findings);
         let secret = trust::secret(settings, findings);
         trust::check(settings, (roles, node_id), (&network, &quorum), &secret, findings);
         trust::check_rules(settings, findings);
-        trust::check_listeners(settings, &network, http.as_ref(), findings);
+        trust::check_listeners(settings, &network, has_https, findings);
         let properties = settings.values();
         let log_format = if get_string(&properties, "ottla.log.format") == "json" {
             LogFormat::Json
@@ -168,6 +179,7 @@ impl NodeConfig {
             metadata_dir: metadata_base?.join(METADATA_DIRECTORY),
             log_dirs,
             http,
+            client_ports,
             secret,
             log_format,
             otlp_endpoint,
@@ -238,6 +250,10 @@ fn otlp_endpoint(settings: &Settings, findings: &mut Findings) -> Option<String>
         findings.problem(settings, NAME, "is not http://HOST:PORT, the address of a collector's gRPC port");
     }
     Some(endpoint.to_owned())
+}
+
+fn has_https(http: Option<&HttpAddress>, client_ports: &[ClientListener]) -> bool {
+    client_ports.iter().map(|port| &port.http).chain(http).any(|http| http.is_tls)
 }
 
 fn http(settings: &Settings, network: &Network, findings: &mut Findings) -> Option<HttpAddress> {

@@ -112,13 +112,7 @@ fn parse(settings: &Settings, name: &str, text: &str, findings: &mut Findings) -
 
 fn check_ports(settings: &Settings, all: &[Listener], findings: &mut Findings) {
     for (at, listener) in all.iter().enumerate() {
-        let same = |other: &&Listener| {
-            other.address.port == listener.address.port
-                && (other.address.host == listener.address.host
-                    || other.address.is_wildcard()
-                    || listener.address.is_wildcard())
-        };
-        if let Some(other) = all[..at].iter().find(same).filter(|other| other.address.port != 0) {
+        if let Some(other) = all[..at].iter().find(|other| other.address.overlaps(&listener.address)) {
             let message =
                 format!("{} and {} use the same port {}", other.name, listener.name, other.address.port);
             findings.problem(settings, LISTENERS, message);

@@ -5,19 +5,13 @@ use std::sync::Arc;
 use ottla_metadata::config::get_list;
 use ottla_security::{SecurityProtocol, check_certificates, check_listener};
 
-use super::address::HttpAddress;
 use super::network::Network;
 use super::settings::{Findings, Settings};
 
-/// The HTTP port's name in properties of listeners.
+/// The HTTP ports' name in properties of listeners.
 const HTTP: &str = "HTTP";
 
-pub(super) fn check(
-    settings: &Settings,
-    network: &Network,
-    http: Option<&HttpAddress>,
-    findings: &mut Findings,
-) {
+pub(super) fn check(settings: &Settings, network: &Network, has_https: bool, findings: &mut Findings) {
     let properties = Arc::new(settings.values());
     for name in properties.keys().filter(|name| name.ends_with("sasl.enabled.mechanisms")) {
         if get_list(&properties, name).contains(&"GSSAPI") {
@@ -33,7 +27,7 @@ pub(super) fn check(
         let name = grpc.listener.name.as_str();
         (name, check_certificates(name, protocol(name), &properties))
     });
-    let http = http.filter(|http| http.is_tls).map(|_| {
+    let http = has_https.then(|| {
         let checked = check_certificates(HTTP, SecurityProtocol::Ssl, &properties);
         (HTTP, checked)
     });

@@ -9,10 +9,10 @@ use ottla_security::http::HTTP_LISTENER;
 use ottla_security::properties::Secret;
 use ottla_security::{ClusterSecret, SecurityProtocol, doors};
 
+use super::Roles;
 use super::network::Network;
 use super::quorum::Quorum;
 use super::settings::{Findings, Problem, Settings};
-use super::{HttpAddress, Roles};
 
 const SECRET: &str = "ottla.cluster.secret";
 const FILE: &str = "ottla.cluster.secret.file";
@@ -117,7 +117,7 @@ pub(super) fn check_rules(settings: &Settings, findings: &mut Findings) {
 pub(super) fn check_listeners(
     settings: &Settings,
     network: &Network,
-    http: Option<&HttpAddress>,
+    has_https: bool,
     findings: &mut Findings,
 ) {
     warn_of_unasked_certificates(settings, network, findings);
@@ -129,8 +129,7 @@ pub(super) fn check_listeners(
     for name in values.keys().filter(|name| name.starts_with(PREFIX)) {
         let Some((listener, _)) = name[PREFIX.len()..].split_once('.') else { continue };
         let protocol = if listener.eq_ignore_ascii_case(HTTP_LISTENER) {
-            let is_tls = http.is_some_and(|http| http.is_tls);
-            Some(if is_tls { SecurityProtocol::Ssl } else { SecurityProtocol::Plaintext })
+            Some(if has_https { SecurityProtocol::Ssl } else { SecurityProtocol::Plaintext })
         } else {
             network.protocols.get(&listener.to_ascii_uppercase()).copied()
         };

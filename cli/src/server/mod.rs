@@ -3,6 +3,8 @@
 //! | module | contents |
 //! |---|---|
 //! | [`node`] | starts and stops a node in the right order |
+//! | [`ports`] | binds the gRPC and HTTP ports |
+//! | `client_ports` | serves the schema registry and the REST API |
 //! | [`options`] | turns properties into the options of broker and controller |
 //! | [`claims`] | checks who owns the disks before the node writes anything |
 //! | [`adopt`] | starts a new cluster with the data of Apache Kafka |
@@ -14,10 +16,12 @@
 
 pub(crate) mod adopt;
 pub(crate) mod claims;
+mod client_ports;
 pub(crate) mod limits;
 pub(crate) mod logging;
 pub(crate) mod node;
 mod options;
+pub(crate) mod ports;
 mod secret;
 pub(crate) mod signals;
 #[cfg(feature = "otlp")]

@@ -3,8 +3,8 @@
 //! To start, it binds all ports and checks the settings first, because most errors are there and nothing has happened yet. Then
 //! it starts the controller and the gRPC server, because the broker registers through them, and the broker last.
 //!
-//! To stop, it begins with the broker, which needs the quorum to move its leaders. Then the controller hands over its leadership.
-//! gRPC and HTTP stop last.
+//! To stop, it begins with the schema registry and the REST API, which need the broker. The broker is next, because it needs the quorum
+//! to move its leaders. Then the controller hands over its leadership. gRPC and the HTTP port stop last.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -34,7 +34,9 @@ use tonic_health::server::HealthReporter;
 use uuid::Uuid;
 
 use super::adopt::{self, Beginning};
+use super::client_ports::ClientPorts;
 use super::options::{self, Shared};
+use super::ports::Ports;
 use super::secret;
 use crate::failure::Failure;
 use crate::node_config::{Address, HttpAddress, NodeConfig};
@@ -54,53 +56,10 @@ const GRPC_OPEN_CALLS_MAX: u32 = 1000;
 /// The other controllers get so long to say which cluster they belong to.
 const STRANGERS_PATIENCE: Duration = Duration::from_millis(500);
 
-/// The gRPC and HTTP ports of a node, bound before anything else happens.
-#[derive(Debug)]
-pub(crate) struct Ports {
-    grpc: Option<TcpListener>,
-    http: Option<TcpListener>,
-}
-
-impl Ports {
-    /// Binds what the configuration names. Errors name the property to change.
-    pub(crate) async fn bind(config: &NodeConfig, control: &ControlRuntime) -> anyhow::Result<Self> {
-        let grpc = match &config.grpc {
-            Some(grpc) => {
-                Some(bind(&grpc.listener.address, &grpc.listener.name, "listeners", control).await?)
-            }
-            None => None,
-        };
-        let http = match &config.http {
-            Some(http) => Some(bind(&http.address, "HTTP", "ottla.http.listener", control).await?),
-            None => None,
-        };
-        Ok(Self { grpc, http })
-    }
-}
-
 /// No page of a web site calls this port, whatever name its address was given: a browser says where a page is from.
 fn no_web_page(request: Request<()>) -> Result<Request<()>, Status> {
     let is_of_a_page = ["origin", "sec-fetch-site"].iter().any(|name| request.metadata().contains_key(*name));
     if is_of_a_page { Err(Status::permission_denied("not from a web page")) } else { Ok(request) }
-}
-
-async fn bind(
-    address: &Address,
-    what: &str,
-    property: &str,
-    control: &ControlRuntime,
-) -> anyhow::Result<TcpListener> {
-    let host = if address.host.is_empty() { "0.0.0.0" } else { &address.host };
-    // The control threads accept new connections even when all work threads are busy.
-    let binding = control.spawn(TcpListener::bind((host.to_owned(), address.port)));
-    Ok(binding.await.context("startup was interrupted")?.map_err(|error| {
-        let why = match error.kind() {
-            std::io::ErrorKind::AddrInUse => "another process is using the port".to_owned(),
-            _ => error.to_string(),
-        };
-        Failure::new(format!("cannot listen on {address} for {what}: {why}"))
-            .hint(format!("change {what} in the '{property}' property, or stop the other process"))
-    })?)
 }
 
 /// A running node.
@@ -112,6 +71,8 @@ pub(crate) struct Node {
     pub(crate) grpc: Option<String>,
     /// The HTTP port, if there is one.
     pub(crate) http: Option<String>,
+    /// The schema registry and the REST API.
+    pub(crate) client_ports: ClientPorts,
     controller: Option<Arc<Controller>>,
     broker: Option<Broker>,
     health: Option<HealthReporter>,
@@ -163,6 +124,7 @@ impl Node {
             kafka: Vec::new(),
             grpc: None,
             http: None,
+            client_ports: ClientPorts::default(),
             controller: None,
             broker: None,
             health: None,
@@ -229,8 +191,9 @@ impl Node {
         } else {
             None
         };
+        let https = self.open_https(config, &shared)?;
         if let Some(listener) = ports.http {
-            self.serve_http(config, listener, &shared, Arc::clone(&console))?;
+            self.serve_http(config, listener, &shared, Arc::clone(&console), https.clone())?;
         }
         let mut routes = RoutesBuilder::from(admin.routes());
         if config.roles.controller {
@@ -270,14 +233,11 @@ impl Node {
         // Nobody else sets it.
         drop(replicas.set(broker.replicas()));
         broker.attach_to(&console);
-        let told = |name: &str, bound: &SocketAddr| {
-            let told = config.advertised.iter().find(|listener| listener.name == name);
-            let host = told.map_or_else(|| bound.ip().to_string(), |listener| listener.address.host.clone());
-            let port = told.map(|listener| listener.address.port).filter(|port| *port != 0);
-            Address { host, port: port.unwrap_or(bound.port()) }.to_string()
-        };
-        self.kafka = broker.addresses().iter().map(|(name, bound)| told(name, bound)).collect();
-        self.broker = Some(broker);
+        self.kafka = broker.addresses().iter().map(|(name, bound)| advertised(config, name, bound)).collect();
+        let broker = self.broker.insert(broker);
+        for port in ports.clients {
+            self.client_ports.serve(port, broker, console.login(), https.clone())?;
+        }
         Ok(())
     }
 
@@ -294,19 +254,34 @@ impl Node {
         Failure::new(error.to_string()).hint(hint).into()
     }
 
+    /// Reads the key and certificates of the HTTP ports, if any of them uses TLS, and keeps them up to date.
+    fn open_https(
+        &mut self,
+        config: &NodeConfig,
+        shared: &Shared,
+    ) -> Result<Option<Arc<HttpSecurity>>, Failure> {
+        if !config.has_https() {
+            return Ok(None);
+        }
+        let security = HttpSecurity::open(&config.properties, shared.image.clone(), self.id)
+            .map_err(|error| Failure::usage(error.to_string()))?;
+        self.tasks.push(shared.control.spawn(Arc::clone(&security).keep_fresh(self.stop.clone())));
+        Ok(Some(security))
+    }
+
     fn serve_http(
         &mut self,
         config: &NodeConfig,
         listener: TcpListener,
         shared: &Shared,
         console: Arc<Console>,
+        https: Option<Arc<HttpSecurity>>,
     ) -> anyhow::Result<()> {
         let bound = listener.local_addr()?;
         let address = Address { host: bound.ip().to_string(), port: bound.port() };
         let is_tls = config.http.as_ref().is_some_and(|http| http.is_tls);
         self.http = Some(HttpAddress { address, is_tls }.to_string());
-        let open = || HttpSecurity::open(&config.properties, shared.image.clone(), self.id);
-        let security = is_tls.then(open).transpose().map_err(|error| Failure::usage(error.to_string()))?;
+        let security = https.filter(|_| is_tls);
         let (status, stop) = (Arc::clone(&shared.status), self.stop.clone());
         let work = tokio::runtime::Handle::current();
         self.tasks.push(shared.control.spawn(async move {
@@ -425,6 +400,7 @@ impl Node {
         if let Some(health) = &self.health {
             health.set_service_status("", ServingStatus::NotServing).await;
         }
+        self.client_ports.shut_down().await;
         if let Some(broker) = self.broker.take() {
             broker.shut_down().await;
         }
@@ -439,6 +415,14 @@ impl Node {
         drop(self.lock.take());
         tracing::info!(node = self.id, "node stopped");
     }
+}
+
+/// The address at which clients reach a Kafka listener.
+fn advertised(config: &NodeConfig, name: &str, bound: &SocketAddr) -> String {
+    let told = config.advertised.iter().find(|listener| listener.name == name);
+    let host = told.map_or_else(|| bound.ip().to_string(), |listener| listener.address.host.clone());
+    let port = told.map(|listener| listener.address.port).filter(|port| *port != 0);
+    Address { host, port: port.unwrap_or(bound.port()) }.to_string()
 }
 
 /// The other controllers may be of another cluster than this disk: they are asked before anything is written to it. If none of them
@@ -522,7 +506,7 @@ mod tests {
             "process.roles=broker,controller\nnode.id=1\ncontroller.quorum.voters=1@127.0.0.1:{port}\n\
              listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:{port}\ncontroller.listener.names=CONTROLLER\n\
              ottla.http.listener=127.0.0.1:0\nlog.dirs={}\nbroker.session.timeout.ms=1000\n\
-             broker.heartbeat.interval.ms=200\n",
+             broker.heartbeat.interval.ms=200\nottla.registry.listener=\nottla.rest.listener=\n",
             directory.display()
         );
         NodeConfig::load(&text, [], &[]).0.unwrap()

@@ -1,5 +1,6 @@
-# All namespaces can connect to the Kafka port and the metrics port. (The console uses the metrics port too, but asks for a login:
-# OTTLA_CONSOLE_ANONYMOUS.) Only the nodes, and pods with the label ottla-admin, can connect to the admin port. Probes always work.
+# All namespaces can connect to the ports for clients (Kafka, schema registry, REST API) and to the metrics port. (The console uses the
+# metrics port too, but asks for a login: OTTLA_CONSOLE_ANONYMOUS.) If you restrict the Kafka port, restrict the other two with it.
+# Only the nodes, and pods with the label ottla-admin, can connect to the admin port. Probes always work.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -18,6 +19,8 @@ spec:
         - namespaceSelector: {}
       ports:
         - {port: kafka}
+        - {port: registry}
+        - {port: rest}
         - {port: http}
     - from:
         - podSelector:

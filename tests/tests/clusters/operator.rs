@@ -90,7 +90,7 @@ fn the_doctor_knows_the_node_that_runs() {
         let ports = findings.iter().filter(|finding| finding["check"].as_str().unwrap().starts_with("port "));
         ports.map(|finding| finding["finding"].as_str().unwrap().to_owned()).collect()
     };
-    assert_eq!(ports(&cluster), vec!["used by the node running here"; 2]);
+    assert_eq!(ports(&cluster), vec!["used by the node running here"; 4]);
     cluster.nodes[0].stop().unwrap();
     eventually(Duration::from_secs(10), "its ports are free", || {
         Ok(ports(&cluster).iter().all(|port| port == "free").then_some(()))

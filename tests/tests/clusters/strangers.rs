@@ -4,12 +4,11 @@
 use std::fmt::Write as _;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use ottla_proto::controller::FollowMetadataRequest;
 use ottla_proto::controller::controller_client::ControllerClient;
-use ottla_tests::{Cluster, Node, eventually};
+use ottla_tests::{Cluster, Node, curl, eventually};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint};
 
@@ -37,12 +36,13 @@ const ALL: &str = "everything";
 const MAP: &str = "broker addresses";
 const NUMBERS: &str = "metrics without names";
 const NO: &str = "nothing";
+const CLOSED: &str = "no port";
 const STATE: &str = "health status";
 
 type Check = fn(&Tried, &Node) -> &'static str;
 
 /// Port, role, what there is, how to find out.
-const TABLE: [(&str, &str, [&str; 4], Check); 16] = [
+const TABLE: [(&str, &str, [&str; 4], Check); 22] = [
     ("Kafka", "both", [ALL, ALL, NO, NO], Tried::kafka),
     ("Kafka", "broker", [ALL, ALL, NO, NO], Tried::kafka),
     ("gRPC, admin plane", "both", [ALL, ALL, NO, MAP], Tried::admin),
@@ -59,6 +59,12 @@ const TABLE: [(&str, &str, [&str; 4], Check); 16] = [
     ("HTTP, `/livez` and `/readyz`", "both", [STATE; 4], Tried::probe),
     ("HTTP, `/livez` and `/readyz`", "broker", [STATE; 4], Tried::probe),
     ("HTTP, `/livez` and `/readyz`", "controller", [STATE; 4], Tried::probe),
+    ("schema registry", "both", [ALL, ALL, NO, NO], Tried::registry),
+    ("schema registry", "broker", [ALL, ALL, NO, NO], Tried::registry),
+    ("schema registry", "controller", [CLOSED; 4], Tried::registry),
+    ("REST API", "both", [ALL, ALL, NO, NO], Tried::rest),
+    ("REST API", "broker", [ALL, ALL, NO, NO], Tried::rest),
+    ("REST API", "controller", [CLOSED; 4], Tried::rest),
 ];
 
 /// As `docs/security.md` shows it.
@@ -159,18 +165,31 @@ impl Tried {
         tried
     }
 
-    /// Status and body. `-k`, because the test is about access, not about the server's certificate.
     fn http(&self, node: &Node, path: &str, more: &[&str]) -> (u16, String) {
+        self.ask(&node.http(), path, more)
+    }
+
+    /// Status and body. `-k`, because the test is about access, not about the server's certificate.
+    fn ask(&self, address: &str, path: &str, more: &[&str]) -> (u16, String) {
         let scheme = if self.protection == Protection::Tls { "https" } else { "http" };
-        let url = format!("{scheme}://{}{path}", node.http());
-        let output = Command::new("curl")
-            .args(["-k", "--silent", "--max-time", "20", "--write-out", "\n%{http_code}", &url])
-            .args(more)
-            .output()
-            .expect("curl is installed");
-        let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        let (body, status) = text.rsplit_once('\n').unwrap();
-        (status.parse().unwrap_or(0), body.to_owned())
+        let answer = curl(&format!("{scheme}://{address}{path}"), &[&["-k"], more].concat()).unwrap();
+        (answer.status, answer.body)
+    }
+
+    fn registry(&self, node: &Node) -> &'static str {
+        let words = ["-H", "Content-Type: application/json", "-d", r#"{"schema": "\"string\""}"#];
+        let written = self.ask(&node.registry(), "/subjects/merger-value/versions", &words);
+        judge(&written, &self.ask(&node.registry(), "/schemas/ids/1", &[]))
+    }
+
+    fn rest(&self, node: &Node) -> &'static str {
+        let words = [
+            "-H",
+            "Content-Type: application/vnd.kafka.json.v2+json",
+            "-d",
+            r#"{"records": [{"value": 1}]}"#,
+        ];
+        judge(&self.ask(&node.rest(), "/topics/merger", &words), &self.ask(&node.rest(), "/topics", &[]))
     }
 
     fn ottla(&self, words: &[&str], input: &[u8]) -> bool {
@@ -238,6 +257,16 @@ impl Tried {
     }
 }
 
+/// What the answers to a write and a read say about a port.
+fn judge(written: &(u16, String), read: &(u16, String)) -> &'static str {
+    match (written.0, read.0) {
+        (200, 200) => ALL,
+        (401, 401) => NO,
+        (0, 0) => CLOSED,
+        _ => panic!("unexpected answers: {written:?}, {read:?}"),
+    }
+}
+
 /// Writes `ca.pem` and `node.pem`; gives the first.
 fn certificates(directory: &Path) -> String {
     let mut params = CertificateParams::new([]).unwrap();
@@ -264,6 +293,7 @@ fn properties(cluster: &Cluster, id: i32, protection: Protection) -> Vec<(&'stat
         ("process.roles", roles.to_owned()),
         ("listeners", listeners),
         ("controller.quorum.voters", format!("1@{},3@{}", both.grpc(), controller.grpc())),
+        ("offsets.topic.replication.factor", "2".to_owned()),
         // One file for all: the first node makes it.
         ("ottla.cluster.secret.file", file("cluster-secret")),
     ];
@@ -274,6 +304,8 @@ fn properties(cluster: &Cluster, id: i32, protection: Protection) -> Vec<(&'stat
         Protection::Tls => all.extend([
             ("listener.security.protocol.map", "CONTROLLER:SSL,PLAINTEXT:SSL".to_owned()),
             ("ottla.http.listener", format!("https://{}", node.http())),
+            ("ottla.registry.listener", format!("https://{}", node.registry())),
+            ("ottla.rest.listener", format!("https://{}", node.rest())),
             ("ssl.keystore.type", "PEM".to_owned()),
             ("ssl.keystore.location", file("node.pem")),
             ("ssl.truststore.type", "PEM".to_owned()),

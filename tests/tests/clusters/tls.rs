@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use ottla_tests::{Cluster, eventually};
+use ottla_tests::{Cluster, curl, eventually};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SerialNumber};
 
 /// Makes certificates.
@@ -350,6 +350,49 @@ fn the_http_port_speaks_tls() {
         assert!(!ask("/livez", &["--cert", &files.text(name)]).0, "{name}");
     }
     cluster.nodes[0].stop().unwrap();
+}
+
+/// The registry has TLS although the console has none. Kafka clients need certificates, so its clients do too.
+#[test]
+fn the_registry_knows_clients_by_their_certificates() {
+    let files = Files::new();
+    let (server, authority) = (files.text("server.pem"), files.text("ca.pem"));
+    files.authority.write(&files.path("bob.pem"), &Authority::params("bob", 5));
+    let mut cluster = Cluster::prepare(1, &[]).unwrap();
+    let registry = format!("https://{}", cluster.nodes[0].registry());
+    let properties = [
+        ("listener.security.protocol.map", "CONTROLLER:PLAINTEXT,PLAINTEXT:SSL"),
+        ("ottla.registry.listener", &registry),
+        ("ssl.keystore.type", "PEM"),
+        ("ssl.keystore.location", &server),
+        ("ssl.truststore.type", "PEM"),
+        ("ssl.truststore.location", &authority),
+        ("ssl.client.auth", "required"),
+        ("listener.name.http.ssl.client.auth", "requested"),
+        ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+        ("super.users", "User:CN=server;User:CN=alice;User:ANONYMOUS"),
+    ];
+    cluster.rewrite(1, &properties).unwrap();
+    cluster.nodes[0].start().unwrap();
+    cluster.await_brokers(1).unwrap();
+    let register = |more: &[&str]| {
+        let words = [
+            "--cacert",
+            &authority,
+            "-H",
+            "Content-Type: application/json",
+            "-d",
+            r#"{"schema": "\"int\""}"#,
+        ];
+        curl(&format!("{registry}/subjects/orders-value/versions"), &[&words, more].concat()).unwrap().status
+    };
+    for (name, status) in [("alice.pem", 200), ("bob.pem", 403), ("expired.pem", 0), ("foreign.pem", 0)] {
+        assert_eq!(register(&["--cert", &files.text(name)]), status, "{name}");
+    }
+    assert_eq!([register(&[]), register(&["-u", "CN=alice:any"])], [401; 2]);
+    assert_eq!(register(&["--cert", &files.text("bob.pem"), "-u", "CN=alice:any"]), 403);
+    assert_eq!(curl(&registry.replace("https", "http"), &[]).unwrap().status, 0);
+    assert_eq!(curl(&format!("http://{}/livez", cluster.nodes[0].http()), &[]).unwrap().status, 200);
 }
 
 /// A wrong password is answered late, and the more of them the later; it is logged, without the password.

@@ -17,7 +17,7 @@ use ottla_security::Unread;
 
 use super::answer::ApiError;
 use super::{BODY_BYTES_MAX, Console};
-use crate::http::HttpCaller;
+use crate::http::{BASIC_CHALLENGE, HttpCaller, sites};
 
 /// Bytes of path and query.
 const ADDRESS_BYTES_MAX: usize = 4_096;
@@ -65,7 +65,7 @@ pub(super) async fn api(
             let mut response = error.into_response();
             if is_unknown && !is_console {
                 // The console has a form of its own: a browser that got this header would ask first.
-                let realm = HeaderValue::from_static("Basic realm=\"Ottla\", charset=\"UTF-8\"");
+                let realm = HeaderValue::from_static(BASIC_CHALLENGE);
                 response.headers_mut().insert(header::WWW_AUTHENTICATE, realm);
             }
             response
@@ -115,25 +115,10 @@ fn check_origin(headers: &HeaderMap) -> Result<(), ApiError> {
             "a request that makes changes must include the header {CONSOLE_HEADER}"
         )));
     }
-    let text = |name| headers.get(name).and_then(printable);
-    if let Some(site) = text(header::HeaderName::from_static("sec-fetch-site"))
-        && !matches!(site, "same-origin" | "none")
-    {
-        return Err(ApiError::forged("requests from other web sites cannot make changes"));
-    }
-    let Some(origin) = headers.get(header::ORIGIN) else { return Ok(()) };
-    let host = text(header::HOST);
-    let of_origin = printable(origin).and_then(|origin| origin.split_once("://")).map(|(_, host)| host);
-    // An origin that cannot be read is not ours.
-    if of_origin.is_none() || of_origin != host {
+    if sites::is_foreign(headers) {
         return Err(ApiError::forged("requests from other web sites cannot make changes"));
     }
     Ok(())
-}
-
-/// A header's text; `None`: it is none.
-pub(super) fn printable(value: &HeaderValue) -> Option<&str> {
-    value.to_str().ok()
 }
 
 /// Goes around everything that the console answers.

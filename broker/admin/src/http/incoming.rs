@@ -1,4 +1,4 @@
-//! Connections to the HTTP port after their TLS handshake, and who the caller is.
+//! Connections to an HTTP port after their TLS handshake, and who the caller is.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,9 +14,10 @@ use tokio_util::sync::CancellationToken;
 use ottla_link::log_limit::LogLimit;
 use ottla_security::entrance::Port;
 use ottla_security::peer::PeerStream;
+use ottla_security::visitor::Admission;
 use ottla_security::{HttpSecurity, Principal, Unread, Visitor, handshakes, lasting};
 
-/// The client of a connection to the HTTP port.
+/// The client of a connection to an HTTP port.
 #[derive(Debug, Clone)]
 pub struct HttpCaller {
     /// From where.
@@ -25,6 +26,8 @@ pub struct HttpCaller {
     pub principal: Option<Principal>,
     /// Answers on this connection that it has not read.
     pub unread: Arc<Unread>,
+    /// For ports whose requests can wait for long.
+    pub(super) admission: Admission,
 }
 
 impl Connected<IncomingStream<'_, Incoming>> for HttpCaller {
@@ -40,17 +43,18 @@ pub(super) struct Incoming {
 }
 
 impl Incoming {
-    /// Accepts until `stop`; without `security` as it comes.
+    /// Accepts until `stop`; without `security` as it comes. The log calls the port `name`.
     pub(super) fn new(
+        name: &'static str,
         listener: TcpListener,
         security: Option<Arc<HttpSecurity>>,
         stop: CancellationToken,
     ) -> io::Result<Self> {
         let bound = listener.local_addr()?;
         let (sender, ready) = mpsc::channel(handshakes::HANDSHAKES_MAX);
-        let handshake = move |socket, address| handshake(security.clone(), socket, address);
+        let handshake = move |socket, address| handshake(name, security.clone(), socket, address);
         tokio::spawn(stop.run_until_cancelled_owned(handshakes::accept(
-            ("HTTP", Port::Clients),
+            (name, Port::Clients),
             listener,
             sender,
             handshake,
@@ -72,18 +76,26 @@ impl Listener for Incoming {
     }
 
     fn local_addr(&self) -> io::Result<HttpCaller> {
-        Ok(HttpCaller { address: self.bound, principal: None, unread: Arc::default() })
+        Ok(HttpCaller {
+            address: self.bound,
+            principal: None,
+            unread: Arc::default(),
+            admission: Admission::default(),
+        })
     }
 }
 
 async fn handshake(
+    name: &'static str,
     security: Option<Arc<HttpSecurity>>,
     socket: Visitor,
     address: SocketAddr,
 ) -> Option<(Box<dyn PeerStream>, HttpCaller)> {
-    let unread = Arc::clone(socket.unread());
+    // Otherwise the second part of an answer waits until the client acknowledges the first. This only fails if the client has gone.
+    drop(socket.set_nodelay(true));
+    let (unread, admission) = (Arc::clone(socket.unread()), socket.admission());
     let Some(security) = security else {
-        return Some((Box::new(socket), HttpCaller { address, principal: None, unread }));
+        return Some((Box::new(socket), HttpCaller { address, principal: None, unread, admission }));
     };
     let accepted = TlsAcceptor::from(security.config()).accept(socket).await.and_then(|stream| {
         let client = security.client(stream.get_ref().1.peer_certificates());
@@ -93,12 +105,15 @@ async fn handshake(
         Ok((client, stream)) => {
             let ends_at_ms = client.as_ref().map(|client| client.ends_at_ms);
             let principal = client.map(|client| client.principal);
-            Some((lasting::until(Box::new(stream), ends_at_ms), HttpCaller { address, principal, unread }))
+            Some((
+                lasting::until(Box::new(stream), ends_at_ms),
+                HttpCaller { address, principal, unread, admission },
+            ))
         }
         Err(error) => {
             static REFUSED: LogLimit = LogLimit::of_events();
             if let Some(left_out) = REFUSED.line(&address.ip()) {
-                tracing::info!(%address, %error, left_out, "refused a connection to the HTTP port");
+                tracing::info!(%address, %error, left_out, "refused a connection to the {name} port");
             }
             None
         }

@@ -1,14 +1,31 @@
-//! The HTTP port: `/metrics` for Prometheus, `/livez` and `/readyz` for health checks, and the console for people. With or
-//! without TLS ([`HttpSecurity`]).
+//! The HTTP ports, with or without TLS ([`HttpSecurity`]). Every node has the one that this file serves: `/metrics` for Prometheus,
+//! `/livez` and `/readyz` for health checks, and the console for people. Brokers have two more, for applications.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `incoming` | accepts connections |
+//! | `client_port` | serves and guards the ports of the schema registry and the REST API |
+//! | `bodies` | limits for their requests and answers |
+//! | `login` | identifies callers, on all ports |
+//! | `passwords`, `guesses` | check passwords, and slow down callers who guess them |
+//! | `hosts`, `sites` | keep out the pages of other web sites |
+//! | `metrics_page` | builds `/metrics` |
 
+mod bodies;
+mod client_port;
+mod guesses;
+pub(crate) mod hosts;
 mod incoming;
+pub(crate) mod login;
 mod metrics_page;
+mod passwords;
+pub(crate) mod sites;
 
 use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{ConnectInfo, State};
-use axum::http::{HeaderMap, StatusCode, Uri, header};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -18,14 +35,24 @@ use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
+pub use self::client_port::{ClientApi, ClientPort};
 pub use self::incoming::HttpCaller;
 use self::incoming::Incoming;
+pub use self::login::Login;
 use self::metrics_page::MetricsPage;
 use crate::console::Console;
 use crate::work_threads::on_work_threads;
 
 /// The content type of the text format that `/metrics` answers in.
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+/// What `WWW-Authenticate` says to ask for a password.
+pub(crate) const BASIC_CHALLENGE: &str = "Basic realm=\"Ottla\", charset=\"UTF-8\"";
+
+/// A header's text; `None`: it is none.
+fn printable(value: &HeaderValue) -> Option<&str> {
+    value.to_str().ok()
+}
 
 /// Serves the HTTP port, with `security` within TLS, until told to stop. Only health checks are answered on the caller's threads,
 /// everything else by `work`.
@@ -48,10 +75,7 @@ pub async fn serve(
         .merge(slow)
         .into_make_service_with_connect_info::<HttpCaller>();
     let stopped = stopping.clone().cancelled_owned();
-    if let Some(security) = &security {
-        tokio::spawn(Arc::clone(security).keep_fresh(stopping.clone()));
-    }
-    let incoming = Incoming::new(listener, security, stopping)?;
+    let incoming = Incoming::new("HTTP", listener, security, stopping)?;
     axum::serve(incoming, router).with_graceful_shutdown(stopped).await
 }
 

@@ -220,13 +220,7 @@ impl Authenticator {
 
     /// When the session ends (KIP-368), and the lifetime in milliseconds that the response contains.
     fn session(&self, mechanism: Mechanism, identity: Identity, now_ms: i64) -> (Session, i64) {
-        let by_setting = self.settings.reauth_ms(mechanism).filter(|reauth_ms| *reauth_ms > 0);
-        let by_token =
-            identity.expires_at_ms.map(|expires_at_ms| expires_at_ms.saturating_sub(now_ms).max(0));
-        let lifetime_ms = match (by_setting, by_token) {
-            (Some(one), Some(other)) => Some(one.min(other)),
-            (one, other) => one.or(other),
-        };
+        let lifetime_ms = self.settings.lifetime_ms(mechanism, identity.expires_at_ms, now_ms);
         let ends_at_ms = lifetime_ms.map(|lifetime_ms| now_ms.saturating_add(lifetime_ms));
         let session = Session { principal: identity.principal, mechanism, ends_at_ms };
         (session, lifetime_ms.unwrap_or(0))

@@ -149,6 +149,13 @@ impl SaslSettings {
         self.mechanisms.iter().map(|(mechanism, _)| mechanism.name())
     }
 
+    /// How long a login lasts (KIP-368): until its token expires, and at most `connections.max.reauth.ms`. `None`: for ever.
+    pub fn lifetime_ms(&self, mechanism: Mechanism, expires_at_ms: Option<i64>, now_ms: i64) -> Option<i64> {
+        let by_setting = self.reauth_ms(mechanism).filter(|reauth_ms| *reauth_ms > 0);
+        let by_token = expires_at_ms.map(|expires_at_ms| expires_at_ms.saturating_sub(now_ms).max(0));
+        by_setting.into_iter().chain(by_token).min()
+    }
+
     /// `connections.max.reauth.ms` of a mechanism; `None`: it is not offered.
     pub fn reauth_ms(&self, mechanism: Mechanism) -> Option<i64> {
         self.mechanisms.iter().find(|(known, _)| *known == mechanism).map(|(_, reauth_ms)| *reauth_ms)

@@ -17,6 +17,8 @@ spec:
     - {name: kafka, port: 9092, targetPort: kafka}
     - {name: grpc, port: 9093, targetPort: grpc}
     - {name: http, port: 9644, targetPort: http}
+    - {name: registry, port: 8081, targetPort: registry}
+    - {name: rest, port: 8082, targetPort: rest}
 ---
 # One address for the first connection of a client; it leads to a node that is ready: bootstrap.servers=ottla-bootstrap:9092
 apiVersion: v1
@@ -33,3 +35,5 @@ spec:
   ports:
     - {name: kafka, port: 9092, targetPort: kafka}
     - {name: grpc, port: 9093, targetPort: grpc}
+    - {name: registry, port: 8081, targetPort: registry}
+    - {name: rest, port: 8082, targetPort: rest}

@@ -71,6 +71,8 @@ spec:
             - {name: kafka, containerPort: 9092}
             - {name: grpc, containerPort: 9093}
             - {name: http, containerPort: 9644}
+            - {name: registry, containerPort: 8081}
+            - {name: rest, containerPort: 8082}
           envFrom:
             - configMapRef:
                 name: {{ include "ottla.name" . }}
@@ -101,6 +103,18 @@ spec:
                 secretKeyRef:
                   name: {{ include "ottla.name" . }}-cluster
                   key: token
+            # Without a login, the HTTP ports only answer to names that they know. We add those of the services to yours.
+            - name: SERVICE
+              value: {{ include "ottla.name" . }}
+            - name: BOOTSTRAP
+              value: {{ include "ottla.name" . }}-bootstrap
+            - name: OTTLA_HTTP_HOSTS
+              value: >-
+                $(OTTLA_HTTP_HOSTS),
+                $(BOOTSTRAP),$(BOOTSTRAP).$(NAMESPACE),$(BOOTSTRAP).$(NAMESPACE).svc,$(BOOTSTRAP).$(NAMESPACE).svc.cluster.local,
+                $(SERVICE),$(SERVICE).$(NAMESPACE),$(SERVICE).$(NAMESPACE).svc,$(SERVICE).$(NAMESPACE).svc.cluster.local,
+                $(OTTLA_POD_NAME).$(SERVICE),$(OTTLA_POD_NAME).$(SERVICE).$(NAMESPACE),
+                $(OTTLA_POD_NAME).$(SERVICE).$(NAMESPACE).svc,$(OTTLA_POD_NAME).$(SERVICE).$(NAMESPACE).svc.cluster.local
           # A process that answers is alive. Recovering a large log takes time; Kubernetes must only kill a process that hangs.
           livenessProbe:
             httpGet: {path: /livez, port: http}

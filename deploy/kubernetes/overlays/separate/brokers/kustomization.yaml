@@ -20,6 +20,10 @@ patches:
         value: INSIDE://$(OTTLA_POD_NAME).ottla-broker.$(NAMESPACE).svc:9092,CONTROLLER://$(OTTLA_POD_NAME).ottla-broker.$(NAMESPACE).svc:9093
       - {op: test, path: /spec/template/spec/containers/0/env/1/name, value: OTTLA_NODE_ID_OFFSET}
       - {op: replace, path: /spec/template/spec/containers/0/env/1/value, value: "100"}
+      - {op: test, path: /spec/template/spec/containers/0/env/7/name, value: SERVICE}
+      - {op: replace, path: /spec/template/spec/containers/0/env/7/value, value: ottla-broker}
+      - {op: test, path: /spec/template/spec/containers/0/env/8/name, value: BOOTSTRAP}
+      - {op: replace, path: /spec/template/spec/containers/0/env/8/value, value: ottla-bootstrap-broker}
   # Controllers and brokers are one cluster and share the secret in ../secret.yaml.
   - patch: |
       $patch: delete

@@ -19,6 +19,8 @@ patches:
       - op: replace
         path: /spec/template/spec/containers/0/env/5/value
         value: CONTROLLER://$(OTTLA_POD_NAME).ottla-controller.$(NAMESPACE).svc:9093
+      - {op: test, path: /spec/template/spec/containers/0/env/7/name, value: SERVICE}
+      - {op: replace, path: /spec/template/spec/containers/0/env/7/value, value: ottla-controller}
       - {op: replace, path: /spec/template/spec/containers/0/resources, value: {requests: {cpu: 250m, memory: 512Mi}, limits: {memory: 2Gi}}}
       - {op: replace, path: /spec/volumeClaimTemplates/0/spec/resources/requests/storage, value: 5Gi}
   # Clients connect to brokers, and only the nodes themselves connect to controllers.

@@ -22,7 +22,7 @@ use ring::hmac;
 use ring::rand::{SecureRandom, SystemRandom};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::answer::ApiError;
+use super::login::LoginError;
 
 /// Passwords that are checked at the same time.
 const PLACES: usize = 2;
@@ -43,7 +43,7 @@ pub(super) type Seal = [u8; KEY_BYTES];
 type Source = (IpAddr, u64);
 
 /// See the module.
-pub(super) struct Logins {
+pub(super) struct Guesses {
     places: Semaphore,
     places_of_guessers: Semaphore,
     by_user: Mutex<Failures<Source>>,
@@ -61,7 +61,7 @@ pub(super) struct Turn<'a> {
     _place_of_guessers: Option<SemaphorePermit<'a>>,
 }
 
-impl Default for Logins {
+impl Default for Guesses {
     fn default() -> Self {
         let mut key = [0; KEY_BYTES];
         let key = SystemRandom::new().fill(&mut key).is_ok().then(|| hmac::Key::new(hmac::HMAC_SHA256, &key));
@@ -70,7 +70,7 @@ impl Default for Logins {
             if let Some(left_out) = FAILED.line(&()) {
                 tracing::warn!(
                     left_out,
-                    "cannot get random bytes, so the console checks the password again for every request"
+                    "cannot get random bytes, so the HTTP ports check the password again for every request"
                 );
             }
         }
@@ -86,14 +86,14 @@ impl Default for Logins {
     }
 }
 
-impl Logins {
+impl Guesses {
     /// Waits for a turn to check a password.
-    pub(super) async fn turn(&self, address: IpAddr, user: &str) -> Result<Turn<'_>, ApiError> {
+    pub(super) async fn turn(&self, address: IpAddr, user: &str) -> Result<Turn<'_>, LoginError> {
         let turn = self.any_turn(address).await?;
         let pause = self.by_user.lock().pause(self.source(address, user), Instant::now(), TURN_MAX);
-        let pause = pause.ok_or_else(|| {
-            ApiError::busy("too many failed logins of this user from this address: wait a minute")
-        })?;
+        let pause = pause.ok_or(LoginError::Busy(
+            "too many failed logins of this user from this address: wait a minute",
+        ))?;
         if pause.is_zero() {
             return Ok(turn);
         }
@@ -102,7 +102,7 @@ impl Logins {
         self.any_turn(address).await
     }
 
-    async fn any_turn(&self, address: IpAddr) -> Result<Turn<'_>, ApiError> {
+    async fn any_turn(&self, address: IpAddr) -> Result<Turn<'_>, LoginError> {
         let is_guessing = self.by_address.lock().is_guessing(network(address), Instant::now());
         let both = async {
             let of_guessers = if is_guessing { Some(self.places_of_guessers.acquire().await?) } else { None };
@@ -110,7 +110,7 @@ impl Logins {
         };
         let turn: Result<Result<_, tokio::sync::AcquireError>, _> =
             tokio::time::timeout(TURN_MAX, both).await;
-        turn.ok().and_then(Result::ok).ok_or_else(|| ApiError::busy("too many logins at the same time"))
+        turn.ok().and_then(Result::ok).ok_or(LoginError::Busy("too many logins at the same time"))
     }
 
     fn source(&self, address: IpAddr, user: &str) -> Source {
@@ -162,53 +162,53 @@ mod tests {
     /// Long enough for any turn that is free.
     const SOON: Duration = Duration::from_secs(1);
 
-    async fn is_soon(logins: &Logins, address: IpAddr, user: &str) -> bool {
-        matches!(tokio::time::timeout(SOON, logins.turn(address, user)).await, Ok(Ok(_)))
+    async fn is_soon(guesses: &Guesses, address: IpAddr, user: &str) -> bool {
+        matches!(tokio::time::timeout(SOON, guesses.turn(address, user)).await, Ok(Ok(_)))
     }
 
     #[tokio::test]
     async fn who_guesses_one_password_does_not_keep_out_others_at_the_same_address() {
-        let logins = Logins::default();
+        let guesses = Guesses::default();
         for _ in 0..30 {
-            logins.failed(PROXY, "bob");
+            guesses.failed(PROXY, "bob");
         }
-        assert!(is_soon(&logins, PROXY, "bob").await, "the first after a while");
-        assert!(!is_soon(&logins, PROXY, "bob").await);
+        assert!(is_soon(&guesses, PROXY, "bob").await, "the first after a while");
+        assert!(!is_soon(&guesses, PROXY, "bob").await);
         for user in ["alice", "carol", "alice"] {
-            assert!(is_soon(&logins, PROXY, user).await);
+            assert!(is_soon(&guesses, PROXY, user).await);
         }
-        assert!(is_soon(&logins, IpAddr::from([10, 0, 0, 2]), "bob").await);
+        assert!(is_soon(&guesses, IpAddr::from([10, 0, 0, 2]), "bob").await);
     }
 
     #[tokio::test]
     async fn who_guesses_many_users_leaves_a_place_to_other_addresses() {
-        let logins = Logins::default();
+        let guesses = Guesses::default();
         for number in 0..30 {
-            logins.failed(PROXY, &format!("user-{number}"));
+            guesses.failed(PROXY, &format!("user-{number}"));
         }
-        let turn = logins.turn(PROXY, "one").await;
-        assert!(turn.is_ok() && !is_soon(&logins, PROXY, "another").await);
-        assert!(is_soon(&logins, IpAddr::from([10, 0, 0, 2]), "alice").await);
+        let turn = guesses.turn(PROXY, "one").await;
+        assert!(turn.is_ok() && !is_soon(&guesses, PROXY, "another").await);
+        assert!(is_soon(&guesses, IpAddr::from([10, 0, 0, 2]), "alice").await);
         drop(turn);
-        assert!(is_soon(&logins, PROXY, "another").await);
+        assert!(is_soon(&guesses, PROXY, "another").await);
     }
 
     #[test]
     fn a_right_password_is_remembered_until_something_changes() {
-        let logins = Logins::default();
-        let seal = |parts: &[&str]| logins.seal(parts.iter().map(|part| part.as_bytes()));
+        let guesses = Guesses::default();
+        let seal = |parts: &[&str]| guesses.seal(parts.iter().map(|part| part.as_bytes()));
         let right = seal(&["alice", "secret", "key"]);
-        assert!(!logins.was_right(right.as_ref()));
-        logins.succeeded(right);
-        assert!(logins.was_right(right.as_ref()));
+        assert!(!guesses.was_right(right.as_ref()));
+        guesses.succeeded(right);
+        assert!(guesses.was_right(right.as_ref()));
         for other in
             [&["alice", "secret", "new key"][..], &["alice", "secretkey"], &["alice", "other", "key"]]
         {
-            assert!(!logins.was_right(seal(other).as_ref()));
+            assert!(!guesses.was_right(seal(other).as_ref()));
         }
         for number in 0..RIGHT_MAX * 2 {
-            logins.succeeded(seal(&[&number.to_string()]));
+            guesses.succeeded(seal(&[&number.to_string()]));
         }
-        assert_eq!(logins.right.lock().len(), RIGHT_MAX);
+        assert_eq!(guesses.right.lock().len(), RIGHT_MAX);
     }
 }

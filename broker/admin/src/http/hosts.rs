@@ -1,7 +1,7 @@
 //! Checks the `Host` header of callers who have not signed in.
 //!
 //! A web site can make its own name point to an address in this network, or to this machine. The browser then treats its pages as
-//! part of the console, so they could read and change everything that the console can. But the `Host` header contains the name of
+//! our own, so they could read and change everything that an HTTP port offers. But the `Host` header contains the name of
 //! that site, which is not one of the cluster's names.
 
 use std::collections::BTreeMap;
@@ -11,10 +11,10 @@ use axum::http::{HeaderMap, Uri, header};
 use ottla_metadata::config::get_list;
 use ottla_metadata::image::MetadataImage;
 
-use super::guard::printable;
+use super::printable;
 
-/// More names for the HTTP port, for example if there is a proxy.
-pub(super) const HOSTS: &str = "ottla.http.hosts";
+/// More names for the HTTP ports, for example if there is a proxy.
+pub(crate) const HOSTS: &str = "ottla.http.hosts";
 /// Properties that name hosts of the cluster: `NAME://host:port`, `id@host:port`, `host:port`.
 const ADDRESSES: [&str; 4] =
     ["advertised.listeners", "listeners", "controller.quorum.voters", "controller.quorum.bootstrap.servers"];
@@ -57,7 +57,7 @@ const OF_PROXIES: [&str; 6] =
     ["forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "x-real-ip"];
 
 /// Whether a request was made on this machine, or through a tunnel that ends here.
-pub(super) fn is_local(from: IpAddr, uri: &Uri, headers: &HeaderMap) -> bool {
+pub(crate) fn is_local(from: IpAddr, uri: &Uri, headers: &HeaderMap) -> bool {
     let is_loopback = |host: &str| {
         host.eq_ignore_ascii_case("localhost")
             || host.parse::<IpAddr>().is_ok_and(|address| address.to_canonical().is_loopback())
