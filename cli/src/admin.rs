@@ -311,6 +311,18 @@ impl Admin {
         Ok(reply.into_inner().expiry_ms)
     }
 
+    /// A request to the schema registry. `None`: the node is of a version without one.
+    pub(crate) async fn call_registry(
+        &self,
+        request: proto::CallRegistryRequest,
+    ) -> Result<Option<proto::CallRegistryReply>, Failure> {
+        match self.client.clone().call_registry(self.request(request)).await {
+            Ok(reply) => Ok(Some(reply.into_inner())),
+            Err(status) if status.code() == Code::Unimplemented => Ok(None),
+            Err(status) => Err(self.refusal(&status)),
+        }
+    }
+
     /// What this node holds on disk.
     pub(crate) async fn describe_replicas(
         &mut self,

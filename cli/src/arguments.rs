@@ -8,8 +8,8 @@ use clap::{Arg, ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcom
 
 use crate::command::{
     acl, apply, broker, cluster, completion, config, consume, debug, dev, doctor, feature, group, log, man,
-    metadata, partition, perf, produce, producer, quorum, quota, server, token, topic, transaction, user,
-    verify,
+    metadata, partition, perf, produce, producer, quorum, quota, schema, server, token, topic, transaction,
+    user, verify,
 };
 use crate::output::Format;
 use crate::parse;
@@ -87,6 +87,9 @@ pub(crate) enum Command {
     Produce(produce::Produce),
     /// Read records from topics
     Consume(consume::Consume),
+    /// Register, inspect and delete schemas
+    #[command(subcommand)]
+    Schema(schema::Schema),
     /// Inspect, reset and delete consumer groups
     #[command(subcommand)]
     Group(group::Group),
@@ -119,7 +122,7 @@ pub(crate) enum Command {
     /// Measure throughput and latency
     #[command(subcommand)]
     Perf(perf::Perf),
-    /// Apply topics, settings, users, quotas and ACLs from files
+    /// Apply topics, schemas, settings, users, quotas and ACLs from files
     Apply(apply::Apply),
     /// Manage access control lists (ACLs)
     #[command(subcommand)]

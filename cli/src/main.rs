@@ -14,6 +14,7 @@ mod node_config;
 mod output;
 mod parse;
 mod profile;
+mod registry;
 mod scram;
 mod secret_files;
 mod server;

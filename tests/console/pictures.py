@@ -9,6 +9,7 @@ import time
 import urllib.parse
 import urllib.request
 
+import forms
 import states
 from audit import audit
 from browser import Browser
@@ -190,7 +191,7 @@ class Run:
         self.press("Delete")
         browser.evaluate(f"({fill})('name', 'console.tes')")
         browser.evaluate(submit)
-        browser.wait("document.querySelector('dialog .error')?.innerText.includes('not the name')", "a wrong name deletes")
+        browser.wait("document.querySelector('dialog .error')?.innerText.includes('does not match')", "a wrong name deletes")
         browser.evaluate(f"({fill})('name', 'console.test')")
         browser.evaluate(submit)
         browser.wait("location.hash === '#/topics'", "the topic is not deleted")
@@ -212,6 +213,7 @@ def main():
     arguments.add_argument("--login", help="the address of a node whose listeners ask for SASL, with bob and bob-secret; nothing else is done")
     arguments.add_argument("--rights", help="the address of a node with an authorizer, and with alice whom no rule gives anything; nothing else is done")
     arguments.add_argument("--trouble", help="the address of a cluster of three whose broker 3 is down; nothing else is done")
+    arguments.add_argument("--forms", action="store_true", help="use the forms on the cluster that forms.py describes, and nothing else")
     arguments.add_argument("--pictures", required=True)
     arguments.add_argument("--only", nargs="*", help="pages to take pictures of, and nothing else")
     arguments.add_argument("--times", action="store_true", help="measure answers and pages, and nothing else")
@@ -227,6 +229,9 @@ def main():
             return
         if given.trouble:
             states.trouble(run, given.trouble.rstrip("/"))
+            return
+        if given.forms:
+            forms.every_form(run)
             return
         if given.times:
             run.times(given.limit_ms)

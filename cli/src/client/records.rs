@@ -21,6 +21,13 @@ pub(crate) struct NewRecord {
     pub(crate) headers: Vec<(Bytes, Option<Bytes>)>,
 }
 
+/// Which parts of a record a schema will encode. They stay JSON, so a string keeps its quotes.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Typed {
+    pub(crate) key: bool,
+    pub(crate) value: bool,
+}
+
 /// A record that was read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Consumed {
@@ -44,12 +51,14 @@ impl NewRecord {
 
     /// Reads `{"key", "value", "headers", "partition", "timestamp_ms"}`; all may be absent, and what `consume` adds to them
     /// (`topic`, `offset`) is passed over, so that what one cluster gave another can take.
-    pub(crate) fn from_json(line: &str) -> Result<Self, String> {
+    pub(crate) fn from_json(line: &str, typed: Typed) -> Result<Self, String> {
         let value: Value = serde_json::from_str(line).map_err(|error| format!("not valid JSON: {error}"))?;
         let Value::Object(fields) = value else { return Err("not a JSON object".to_owned()) };
         let mut record = Self::default();
         for (name, value) in fields {
             match name.as_str() {
+                "key" if typed.key => record.key = json_text(&value),
+                "value" if typed.value => record.value = json_text(&value),
                 "key" => record.key = field(&value)?,
                 "value" => record.value = field(&value)?,
                 "headers" => record.headers = headers(&value)?,
@@ -115,6 +124,10 @@ fn field(value: &Value) -> Result<Option<Bytes>, String> {
     }
 }
 
+fn json_text(value: &Value) -> Option<Bytes> {
+    (!value.is_null()).then(|| value.to_string().into())
+}
+
 fn whole(name: &str, value: &Value) -> Result<Option<i64>, String> {
     match value {
         Value::Null => Ok(None),
@@ -170,7 +183,7 @@ mod tests {
     #[test]
     fn what_was_read_can_be_written_again() {
         let read = consumed();
-        let record = NewRecord::from_json(&read.to_json().to_string()).unwrap();
+        let record = NewRecord::from_json(&read.to_json().to_string(), Typed::default()).unwrap();
         assert_eq!((record.key, record.value, record.headers), (read.key, read.value, read.headers));
         assert_eq!((record.partition, record.timestamp_ms), (Some(1), Some(read.timestamp_ms)));
     }
@@ -187,9 +200,12 @@ mod tests {
             "{\"key\":{\"base64\":\"?\"}}",
             "{\"partition\":4294967296}",
         ] {
-            assert!(NewRecord::from_json(line).is_err(), "{line}");
+            assert!(NewRecord::from_json(line, Typed::default()).is_err(), "{line}");
         }
-        assert_eq!(NewRecord::from_json("{}").unwrap(), NewRecord::default());
-        assert_eq!(NewRecord::from_json("{\"value\":{\"a\":1}}").unwrap().value, Some("{\"a\":1}".into()));
+        assert_eq!(NewRecord::from_json("{}", Typed::default()).unwrap(), NewRecord::default());
+        assert_eq!(
+            NewRecord::from_json("{\"value\":{\"a\":1}}", Typed::default()).unwrap().value,
+            Some("{\"a\":1}".into())
+        );
     }
 }

@@ -21,6 +21,7 @@ pub(crate) mod produce;
 pub(crate) mod producer;
 pub(crate) mod quorum;
 pub(crate) mod quota;
+pub(crate) mod schema;
 pub(crate) mod server;
 pub(crate) mod token;
 pub(crate) mod topic;
@@ -54,6 +55,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Topic(topic) => with_session(&global, async |session| topic.run(&session).await),
         Command::Produce(produce) => with_session(&global, async |session| produce.run(&session).await),
         Command::Consume(consume) => with_session(&global, async |session| consume.run(&session).await),
+        Command::Schema(schema) => with_session(&global, async |session| schema.run(&session).await),
         Command::Perf(perf) => with_session(&global, async |session| perf.run(&session).await),
         Command::Verify(verify) => match verify.check() {
             Some(check) => check.run(output),

@@ -16,12 +16,13 @@ use tokio::sync::mpsc;
 use crate::client::cluster::Cluster;
 use crate::client::partitioner::Partitioner;
 use crate::client::producer::{BATCH_BYTES, Producer, ProducerOptions};
-use crate::client::records::NewRecord;
+use crate::client::records::{NewRecord, Typed};
 use crate::client::{self};
 use crate::failure::Failure;
 use crate::output::counted;
 use crate::parse;
 use crate::profile::Session;
+use crate::registry::encoder::{Encoder, SchemaChoice};
 use crate::server::signals::Stop;
 
 /// Longest line that is taken: no broker takes a larger record by far.
@@ -38,6 +39,7 @@ const LINGER: Duration = Duration::from_millis(5);
 #[command(after_help = "Examples:
   echo hello | ottla produce orders
   ottla produce orders events.txt --key-separator : --compression zstd
+  ottla produce orders orders.jsonl --schema
   ottla consume orders --json --exit-at-end --isolation read_committed | ottla produce copy --json")]
 pub(crate) struct Produce {
     /// Topic to write to
@@ -63,6 +65,8 @@ pub(crate) struct Produce {
     /// Read JSON objects with key, value, headers, partition and timestamp_ms, as 'consume --json' prints them
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    schemas: SchemaChoice,
 }
 
 /// `--acks`.
@@ -123,6 +127,7 @@ impl Produce {
         } else {
             Box::new(File::open(&self.file).with_context(|| format!("cannot open {}", self.file.display()))?)
         };
+        let encoder = Encoder::new(session, &self.topic, &self.schemas).await?;
         let cluster = Cluster::new(client::bootstrap(session).await?, session.timeout);
         let mut producer =
             Producer::new(cluster, &self.topic, self.options()).await.map_err(Failure::from)?;
@@ -133,7 +138,7 @@ impl Produce {
                 .into());
         }
         let partitioner = Partitioner::new(partitions, usize::from(rand::random::<u16>()), BATCH_BYTES);
-        let written = self.write(&mut producer, partitioner, lines(input)).await;
+        let written = self.write(&mut producer, partitioner, &encoder, lines(input)).await;
         // What was taken before a bad line is written all the same, as it would be by a pipe.
         let flushed = producer.flush().await.map_err(|error| Failure::from(error).into());
         written.and(flushed)?;
@@ -166,6 +171,7 @@ impl Produce {
         &self,
         producer: &mut Producer,
         mut partitioner: Partitioner,
+        encoder: &Encoder,
         mut lines: mpsc::Receiver<io::Result<Lines>>,
     ) -> anyhow::Result<()> {
         let mut stop = Stop::new()?;
@@ -190,8 +196,10 @@ impl Produce {
             };
             let Some(next) = next else { return Ok(()) };
             for (number, line) in next.with_context(|| format!("cannot read {}", self.file.display()))? {
-                let record =
-                    self.record(line).map_err(|reason| Failure::new(format!("line {number}: {reason}")))?;
+                let record = self
+                    .record(line)
+                    .and_then(|record| encoder.encode(record))
+                    .map_err(|reason| Failure::new(format!("line {number}: {reason}")))?;
                 let partition = match self.partition.or(record.partition) {
                     Some(partition) => partition,
                     None => partitioner.choose(&record),
@@ -215,7 +223,8 @@ impl Produce {
 
     fn record(&self, line: Vec<u8>) -> Result<NewRecord, String> {
         let mut record = if self.json {
-            NewRecord::from_json(std::str::from_utf8(&line).map_err(|_| "not UTF-8")?)?
+            let typed = Typed { key: self.schemas.key_schema, value: self.schemas.schema };
+            NewRecord::from_json(std::str::from_utf8(&line).map_err(|_| "not UTF-8")?, typed)?
         } else {
             let line = Bytes::from(line);
             let separator = self.key_separator.as_ref().map(|text| parse::unescape(text).into_bytes());

@@ -1,6 +1,8 @@
 //! Writes a JSON value as block-style YAML 1.2. A string has no quotes only if no YAML 1.1 or 1.2 reader could misunderstand it.
 //! All others are double-quoted, where JSON's escapes are valid YAML.
 
+use std::fmt::Write as _;
+
 use serde_json::Value;
 
 /// The document, with a line's end.
@@ -76,7 +78,23 @@ fn scalar(value: &Value) -> String {
 }
 
 fn text(string: &str) -> String {
-    if is_plain(string) { string.to_owned() } else { Value::from(string).to_string() }
+    if is_plain(string) {
+        return string.to_owned();
+    }
+    let mut quoted = String::new();
+    for character in Value::from(string).to_string().chars() {
+        // JSON leaves these as they are, but a YAML reader may refuse them or take them for the end of a line.
+        if matches!(
+            character,
+            '\u{7f}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}'
+        ) {
+            // Writing to a string cannot fail.
+            let _ = write!(quoted, "\\u{:04x}", u32::from(character));
+        } else {
+            quoted.push(character);
+        }
+    }
+    quoted
 }
 
 /// A narrow rule on purpose: begins with a letter, holds only what has no meaning in YAML, is no word with a meaning.

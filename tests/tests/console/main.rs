@@ -2,8 +2,10 @@
 
 #![allow(clippy::unwrap_used, reason = "a step that fails is a failed test")]
 
+mod access;
 mod groups;
 mod http;
+mod schemas;
 mod trouble;
 
 use std::time::Duration;

@@ -2,6 +2,7 @@
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use ottla_registry::Refusal;
 use ottla_wire::error_code::ErrorCode;
 use serde_json::{Value, json};
 use tonic::{Code, Status};
@@ -56,7 +57,7 @@ impl ApiError {
         Self {
             hint: format!(
                 "use an IP address, localhost or an advertised name, sign in, or add the name to {}",
-                super::hosts::HOSTS
+                crate::http::hosts::HOSTS
             ),
             ..Self::forged(format!("'{host}' is not a known host name of this node or its cluster"))
         }
@@ -98,7 +99,7 @@ impl ApiError {
             ..Self::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 ErrorCode::BrokerNotAvailable,
-                "this node is not a broker, or its broker has not started yet, so it cannot show messages or groups",
+                "this node is not a broker, or its broker has not started yet, so it cannot show messages, schemas or groups",
             )
         }
     }
@@ -107,7 +108,9 @@ impl ApiError {
     pub(super) fn of_code(code: ErrorCode, message: impl Into<String>) -> Self {
         let status = match code {
             ErrorCode::UnknownTopicOrPartition | ErrorCode::GroupIdNotFound => StatusCode::NOT_FOUND,
-            ErrorCode::TopicAlreadyExists | ErrorCode::NonEmptyGroup => StatusCode::CONFLICT,
+            ErrorCode::TopicAlreadyExists | ErrorCode::NonEmptyGroup | ErrorCode::DuplicateResource => {
+                StatusCode::CONFLICT
+            }
             ErrorCode::TopicAuthorizationFailed
             | ErrorCode::GroupAuthorizationFailed
             | ErrorCode::ClusterAuthorizationFailed => StatusCode::FORBIDDEN,
@@ -136,6 +139,11 @@ impl ApiError {
     /// Whether the caller must sign in.
     pub(super) fn is_unauthenticated(&self) -> bool {
         self.status == StatusCode::UNAUTHORIZED
+    }
+
+    /// Whether the caller lacks a right.
+    pub(super) fn is_forbidden(&self) -> bool {
+        self.status == StatusCode::FORBIDDEN
     }
 
     /// For the message in a list of partial failures.
@@ -176,6 +184,17 @@ impl From<Status> for ApiError {
         let code = code.unwrap_or(ErrorCode::UnknownServerError);
         let message = refused(code).unwrap_or(status.message()).to_owned();
         Self { status: http, code: code.name(), message, hint: text("ottla-hint").to_owned() }
+    }
+}
+
+impl From<Refusal> for ApiError {
+    fn from(refusal: Refusal) -> Self {
+        match refusal.status() {
+            403 => Self { message: refusal.message, ..Self::plain(ErrorCode::TopicAuthorizationFailed) },
+            404 => Self::not_found(ErrorCode::ResourceNotFound, refusal.message),
+            429 | 500.. => Self::busy(refusal.message),
+            _ => Self::invalid(refusal.message),
+        }
     }
 }
 

@@ -52,7 +52,13 @@ assets! {
     "messages.js" as SCRIPT,
     "groups.js" as SCRIPT,
     "configs.js" as SCRIPT,
+    "listing.js" as SCRIPT,
     "acls.js" as SCRIPT,
+    "users.js" as SCRIPT,
+    "quotas.js" as SCRIPT,
+    "schemas.js" as SCRIPT,
+    "difference.js" as SCRIPT,
+    "produce.js" as SCRIPT,
 }
 
 /// The console's files; `/` leads to them. What the address shows behind `#` is the page.

@@ -19,7 +19,6 @@ use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 use serde_json::{Value, json};
 
-use super::Console;
 use super::answer::{Answer, ApiError, Json};
 use super::filter::Filter;
 use super::login::Caller;
@@ -27,6 +26,7 @@ use super::offsets::{EARLIEST, LATEST, Offsets, Partitions};
 use super::parameters::Parameters;
 use super::scan::{Budget, Found, Message, Scan};
 use super::topics::unknown_topic;
+use super::{Console, decoding};
 
 /// What the console is called in quotas.
 const CLIENT_ID: &str = "ottla-console";
@@ -84,11 +84,12 @@ impl Wanted {
             let found = number(name, 1, most)?.unwrap_or(default);
             Ok::<_, ApiError>(usize::try_from(found).unwrap_or(1))
         };
+        let limit = size("limit", LIMIT, LIMIT_MAX)?;
         Ok(Self {
             from,
             partition,
-            limit: size("limit", LIMIT, LIMIT_MAX)?,
-            shown_bytes: size("bytes", SHOWN_BYTES, SHOWN_BYTES_MAX)?,
+            limit,
+            shown_bytes: size("bytes", SHOWN_BYTES, SHOWN_BYTES_MAX)?.min(ANSWER_BYTES_MAX / limit),
             committed: parameters.word("isolation", &["committed", "uncommitted"])? == "committed",
             filter: Filter::read(parameters)?,
         })
@@ -147,7 +148,8 @@ pub(super) async fn read(
                 partition: *partition,
                 committed: wanted.committed,
                 filter: &wanted.filter,
-                shown_bytes: wanted.shown_bytes.min(ANSWER_BYTES_MAX / wanted.limit),
+                shown_bytes: wanted.shown_bytes,
+                encoded_bytes: ANSWER_BYTES_MAX / wanted.limit,
             };
             // No record at or after a time: reading begins at the end.
             let first = match wanted.from {
@@ -171,7 +173,7 @@ pub(super) async fn read(
     while let Some(result) = results.next().await {
         merged.add(result)?;
     }
-    let answer = merged.into_answer();
+    let answer = merged.into_answer(&console, context, &caller).await;
     if context.quotas.is_limited(QuotaKind::Fetch, &caller.principal, CLIENT_ID) {
         count(answer.0["messages"].to_string().len() as u64);
     }
@@ -272,10 +274,16 @@ impl<'a> Merged<'a> {
         Ok(())
     }
 
-    fn into_answer(mut self) -> Json {
+    async fn into_answer(mut self, console: &Console, context: &BrokerContext, caller: &Caller) -> Json {
+        let mut messages: Vec<Value> = self.messages.iter().map(Message::shown).collect();
+        // Everybody whom the registry lets in may read a schema by its id.
+        if caller.identity(console).is_ok() {
+            let encoded: Vec<_> = self.messages.iter_mut().map(Message::take_encoded).collect();
+            decoding::decode(console, context, &encoded, self.wanted.shown_bytes, &mut messages).await;
+        }
         self.positions.sort_by_key(|position| position["partition"].as_i64());
         Json(json!({
-            "messages": self.messages.iter().map(Message::shown).collect::<Vec<_>>(),
+            "messages": messages,
             "positions": self.positions,
             "scanned": self.scanned,
             "exhausted": self.is_exhausted,

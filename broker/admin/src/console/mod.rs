@@ -7,38 +7,41 @@
 //! | module | contents |
 //! |---|---|
 //! | `guard` | limits, same-origin check and security headers for every request |
-//! | `login` | identifies the caller |
-//! | `logins` | slows down callers who guess passwords |
-//! | `hosts` | checks the `Host` header of callers who have not signed in |
-//! | `parameters` | reads the query string, with limits |
+//! | `login` | decides who gets in |
+//! | `parameters`, `body` | read the query string and the body, with limits |
 //! | `answer` | JSON and errors |
 //! | `assets` | the pages: files in this directory, embedded in the binary |
 //! | `peers` | connections to brokers |
 //! | `offsets` | first and last offsets of partitions, and their sizes |
 //! | `group_details` | details of groups from their coordinators |
 //! | `scan`, `filter` | reads a partition and skips what the user does not want to see |
-//! | `cluster`, `topics`, `topic_changes`, `configs`, `groups`, `messages`, `traffic`, `acls` | the API, one file for each subject |
+//! | `decoding` | turns keys and values that have a schema into JSON |
+//! | `cluster`, `topics`, `topic_changes`, `configs`, `groups`, `messages`, `produce`, `schemas`, `traffic`, `users`, `acls`, `quotas` | the API, one file for each subject |
 
 mod acls;
 mod answer;
 mod assets;
+mod body;
 mod cluster;
 mod configs;
+mod decoding;
 mod filter;
 mod group_details;
 mod groups;
 mod guard;
-mod hosts;
 mod login;
-mod logins;
 mod messages;
 mod offsets;
 mod parameters;
 mod peers;
+mod produce;
+mod quotas;
 mod scan;
+mod schemas;
 mod topic_changes;
 mod topics;
 mod traffic;
+mod users;
 
 use std::sync::{Arc, OnceLock};
 
@@ -53,15 +56,15 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use self::answer::ApiError;
-use self::logins::Logins;
 use self::offsets::Sizes;
 use self::peers::Peers;
 use crate::grpc::AdminService;
+use crate::http::Login;
 
 /// Bytes of a request's body.
 const BODY_BYTES_MAX: usize = 64 * 1024;
 
-/// Steps that decompress records at the same time.
+/// Steps that decompress, decode or hash at the same time.
 const STEPS_MAX: usize = 2;
 
 /// The console of a node.
@@ -73,11 +76,11 @@ pub struct Console {
     sizes: Sizes,
     /// The last overview, good for one index of the metadata.
     overview: Mutex<Option<Arc<DescribeClusterReply>>>,
-    logins: Logins,
+    login: Arc<Login>,
     turns: Semaphore,
     /// For requests that read messages.
     readers: Semaphore,
-    /// For steps of these that decompress records.
+    /// For steps that keep a thread busy.
     steps: Semaphore,
 }
 
@@ -85,12 +88,12 @@ impl Console {
     /// The console of a node, beside its admin plane.
     pub fn new(admin: AdminService) -> Arc<Self> {
         Arc::new(Self {
+            login: Login::new(admin.clone()),
             admin,
             broker: OnceLock::new(),
             peers: Peers::default(),
             sizes: Sizes::default(),
             overview: Mutex::default(),
-            logins: Logins::default(),
             turns: Semaphore::new(guard::REQUESTS_MAX),
             readers: Semaphore::new(guard::READERS_MAX),
             steps: Semaphore::new(STEPS_MAX),
@@ -102,14 +105,22 @@ impl Console {
         let (metrics, counted) = (Arc::clone(&context.metrics), Arc::clone(context));
         let connections = move || counted.connections.get().map_or(0, |limits| limits.open());
         tasks.spawn(Arc::clone(&self.admin.traffic).run(metrics, connections, stop));
+        self.login.attach(&context.security);
         // Nobody else sets them.
         drop(self.admin.own_configs.set(context.own_configs.clone()));
+        drop(self.admin.broker.set(Arc::downgrade(context)));
         drop(self.broker.set(Arc::clone(context)));
     }
 
     /// The node's broker.
     fn context(&self) -> Result<&Arc<BrokerContext>, ApiError> {
         self.broker.get().ok_or_else(ApiError::no_broker)
+    }
+
+    /// Runs work that keeps a thread busy, while other threads take over its tasks.
+    async fn compute<T>(&self, work: impl FnOnce() -> T) -> T {
+        let _turn = self.steps.acquire().await;
+        tokio::task::block_in_place(work)
     }
 
     /// Every path of the console.
@@ -121,12 +132,18 @@ impl Console {
             .route("/quorum", get(cluster::quorum))
             .route("/brokers/{id}", get(cluster::broker))
             .route("/traffic", get(traffic::traffic))
-            .route("/acls", get(acls::list))
+            .route("/acls", get(acls::list).post(acls::add).delete(acls::remove))
+            .route("/users", get(users::list))
+            .route("/users/{name}", put(users::set_password).delete(users::delete))
+            .route("/quotas", get(quotas::list).put(quotas::alter))
+            .route("/schemas", get(schemas::list))
+            .route("/schemas/{subject}", get(schemas::describe))
             .route("/topics", get(topics::list).post(topic_changes::create))
             .route("/topics/{name}", get(topics::describe))
             .route("/topics/{name}", delete(topic_changes::delete))
             .route("/topics/{name}/partitions", post(topic_changes::grow))
-            .route("/topics/{name}/messages", get(messages::read).layer(readers))
+            .route("/topics/{name}/messages", get(messages::read).layer(readers).post(produce::write))
+            .route("/topics/{name}/schemas", get(schemas::of_topic))
             .route("/groups", get(groups::list))
             .route("/groups/{id}", get(groups::describe))
             .route("/groups/{id}", delete(groups::delete))

@@ -1,7 +1,7 @@
 //! Reads one partition for the console in limited steps, until it has enough messages, reaches the end, or has used up its
 //! budget.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,14 +12,15 @@ use ottla_api::context::BrokerContext;
 use ottla_wire::compression::Codec;
 use ottla_wire::encode::Records;
 use ottla_wire::error_code::ErrorCode;
-use ottla_wire::messages::{FetchRequest, fetch_request, fetch_response};
-use ottla_wire::records::{Batches, ControlRecord, EndTransaction, Record};
+use ottla_wire::messages::{FetchRequest, fetch_request};
+use ottla_wire::records::{Aborted, Batches, Record};
 use ottla_wire::text::Text;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::Console;
 use super::answer::ApiError;
+use super::decoding::Encoded;
 use super::filter::Filter;
 
 /// A version of Fetch that names topics.
@@ -77,6 +78,8 @@ pub(super) struct Scan<'a> {
     pub(super) filter: &'a Filter,
     /// Bytes that are shown of a key, of a value, and of all headers of a message.
     pub(super) shown_bytes: usize,
+    /// Bytes of the largest key or value that is kept whole, to be decoded.
+    pub(super) encoded_bytes: usize,
 }
 
 /// What was found in a partition.
@@ -113,6 +116,7 @@ struct Content {
     headers: Vec<(Cut, Option<Cut>)>,
     /// With those that are not shown.
     headers_count: usize,
+    encoded: Vec<Encoded>,
 }
 
 /// The beginning of some bytes.
@@ -153,7 +157,7 @@ impl Cut {
 
 impl Content {
     /// At most `bytes_max` bytes each of the key, the value and all headers together.
-    fn of(record: &Record, bytes_max: usize) -> Self {
+    fn of(record: &Record, bytes_max: usize, encoded_bytes: usize) -> Self {
         let cut = |field: &Option<Bytes>| field.as_ref().map(|field| Cut::of(field, bytes_max));
         let mut room = bytes_max.max(HEADER_BYTES_MAX);
         let mut headers = Vec::new();
@@ -166,7 +170,8 @@ impl Content {
             headers.push(shown);
         }
         let headers_count = record.headers.len();
-        Self { key: cut(&record.key), value: cut(&record.value), headers, headers_count }
+        let encoded = Encoded::of(record, encoded_bytes);
+        Self { key: cut(&record.key), value: cut(&record.value), headers, headers_count, encoded }
     }
 }
 
@@ -276,6 +281,7 @@ impl Scan<'_> {
                 committed: self.committed,
                 filter: self.filter,
                 shown_bytes: self.shown_bytes,
+                encoded_bytes: self.encoded_bytes,
                 from: next,
                 to,
                 stops_full,
@@ -283,9 +289,7 @@ impl Scan<'_> {
             };
             let mut unpacked = 0;
             // Batches may be large and compressed, so this runs on a blocking thread, and few at a time: each can take 64 MB of memory.
-            let turn = self.console.steps.acquire().await;
-            let reached = tokio::task::block_in_place(|| step.take(bytes, aborted, sink, &mut unpacked));
-            drop(turn);
+            let reached = self.console.compute(|| step.take(bytes, aborted, sink, &mut unpacked)).await;
             budget.bytes = budget.bytes.saturating_sub(unpacked);
             if reached <= next {
                 break;
@@ -335,6 +339,7 @@ struct Step<'a> {
     committed: bool,
     filter: &'a Filter,
     shown_bytes: usize,
+    encoded_bytes: usize,
     from: i64,
     to: i64,
     stops_full: bool,
@@ -365,8 +370,7 @@ impl Step<'_> {
                 next = header.next_offset();
                 continue;
             }
-            let is_hidden =
-                self.committed && header.is_transactional() && aborted.now.contains(&header.producer_id);
+            let is_hidden = self.committed && header.is_transactional() && aborted.holds(header.producer_id);
             if !is_hidden {
                 let is_transactional = header.is_transactional();
                 let push = |sink: &mut Sink, offset, timestamp, content| {
@@ -393,7 +397,8 @@ impl Step<'_> {
                                     }
                                     sink.scanned += 1;
                                     if self.filter.fits(&record) {
-                                        let content = Content::of(&record, self.shown_bytes);
+                                        let content =
+                                            Content::of(&record, self.shown_bytes, self.encoded_bytes);
                                         push(sink, record.offset, record.timestamp, Ok(content));
                                     }
                                 }
@@ -466,37 +471,12 @@ impl Sink {
     }
 }
 
-/// Which producers' records are those of an aborted transaction, as the log goes by.
-struct Aborted {
-    /// By first offset, the greatest first.
-    ahead: Vec<(i64, i64)>,
-    now: HashSet<i64>,
-}
-
-impl Aborted {
-    fn new(transactions: Vec<fetch_response::AbortedTransaction>) -> Self {
-        let mut ahead: Vec<(i64, i64)> =
-            transactions.into_iter().map(|one| (one.first_offset, one.producer_id)).collect();
-        ahead.sort_unstable_by(|one, other| other.cmp(one));
-        Self { ahead, now: HashSet::new() }
-    }
-
-    fn advance(&mut self, last_offset: i64) {
-        while let Some((_, producer_id)) = self.ahead.pop_if(|(first, _)| *first <= last_offset) {
-            self.now.insert(producer_id);
-        }
-    }
-
-    fn end(&mut self, producer_id: i64, marker: &Record) {
-        if let Ok(ControlRecord::EndTransaction { end: EndTransaction::Abort, .. }) =
-            ControlRecord::parse(marker)
-        {
-            self.now.remove(&producer_id);
-        }
-    }
-}
-
 impl Message {
+    /// Takes out the key and the value, where they name a schema.
+    pub(super) fn take_encoded(&mut self) -> Vec<Encoded> {
+        self.content.as_mut().map(|content| std::mem::take(&mut content.encoded)).unwrap_or_default()
+    }
+
     /// As the API shows it.
     pub(super) fn shown(&self) -> Value {
         let mut shown = json!({
@@ -544,6 +524,7 @@ mod tests {
                 committed: false,
                 filter: &filter,
                 shown_bytes: 1,
+                encoded_bytes: 1,
                 from: 0,
                 to: 9,
                 stops_full: false,
@@ -587,7 +568,7 @@ mod tests {
         let header = RecordHeader { key: large.clone(), value: Some(large.clone()) };
         let record =
             Record { offset: 0, timestamp: 0, key: None, value: Some(large), headers: vec![header; 500] };
-        let content = Content::of(&record, 4_096);
+        let content = Content::of(&record, 4_096, 0);
         assert!(content.key.is_none());
         assert_eq!(content.value.map(|value| (value.shown.len(), value.length)), Some((4_096, 5_000)));
         assert_eq!((content.headers.len(), content.headers_count), (2, 500));

@@ -148,6 +148,7 @@ pub(super) async fn describe(
     answer["may"] = json!({
         "alter": may(Operation::Alter),
         "delete": may(Operation::Delete),
+        "write": may(Operation::Write),
         "read": may(Operation::Read),
         "alter_configs": may(Operation::AlterConfigs),
         "describe_configs": may(Operation::DescribeConfigs),

@@ -105,7 +105,7 @@ fn wrong_reply() -> Status {
 impl AdminService {
     /// Who calls, as the connection or the console says. Without that a request is refused: an identity that is made up here could pass
     /// by a rule that denies something to an address.
-    fn known<T>(request: &Request<T>) -> Result<&GrpcCaller, Status> {
+    pub(super) fn known<T>(request: &Request<T>) -> Result<&GrpcCaller, Status> {
         let caller = request.extensions().get::<GrpcCaller>();
         caller.ok_or_else(|| Status::unauthenticated("the request does not identify the caller"))
     }

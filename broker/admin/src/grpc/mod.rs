@@ -9,6 +9,7 @@ mod partitions;
 #[cfg(test)]
 mod plane_tests;
 mod quorum;
+mod registry;
 mod strangers;
 mod tokens;
 mod topics;
@@ -16,10 +17,11 @@ mod turns;
 mod unread;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use axum::middleware::{from_fn, from_fn_with_state};
+use ottla_api::context::BrokerContext;
 use ottla_api::handlers::authorization::Operation;
 use ottla_api::metrics::TrafficHistory;
 use ottla_api::own_configs::OwnConfigs;
@@ -81,6 +83,8 @@ pub struct AdminService {
     pub traffic: Arc<TrafficHistory>,
     /// Of the node's broker; empty until it has started.
     pub own_configs: Arc<OnceLock<OwnConfigs>>,
+    /// The broker itself, from then on.
+    pub(crate) broker: Arc<OnceLock<Weak<BrokerContext>>>,
 }
 
 impl AdminService {
@@ -109,6 +113,7 @@ impl AdminService {
             overview: Arc::default(),
             traffic: Arc::default(),
             own_configs: Arc::default(),
+            broker: Arc::default(),
         }
     }
 
@@ -529,5 +534,13 @@ impl Admin for AdminService {
     ) -> Result<Response<proto::ChangeTokenReply>, Status> {
         self.ready().await?;
         self.end_token_later(request).await.map(Response::new)
+    }
+
+    async fn call_registry(
+        &self,
+        request: Request<proto::CallRegistryRequest>,
+    ) -> Result<Response<proto::CallRegistryReply>, Status> {
+        self.ready().await?;
+        self.ask_registry(request).await.map(Response::new)
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use ottla_metadata::internal_topics::SCHEMAS;
 use ottla_proto::admin::{
     self, AclFilter, AlterConfigsRequest, AlterQuotaRequest, AlterUserRequest, ConfigScope,
     CreatePartitionsRequest, CreateTopicsRequest, DescribeConfigsRequest, NewTopic, QuotaPart,
@@ -10,17 +11,19 @@ use ottla_proto::admin::{
 
 use super::document::Scope;
 use super::plan::{Change, Configured, Setting};
+use super::schemas;
 use super::state::{Configs, Entity, Keys, Owner, Password, Rule, State, Topic, User};
 use crate::admin::Admin;
 use crate::command::topic::refusal;
 use crate::failure::Failure;
 use crate::output::counted;
+use crate::registry::{Registry, RegistryError};
 use crate::scram;
 
 /// Rules that one request carries.
 const RULES_MAX: usize = 500;
 
-/// Reads the sections that `wanted` has.
+/// Reads the sections that `wanted` has, except schemas.
 pub(super) async fn read(admin: &mut Admin, wanted: &State, delete: bool) -> Result<State, Failure> {
     let mut state = State::default();
     if let Some(topics) = &wanted.topics {
@@ -30,7 +33,7 @@ pub(super) async fn read(admin: &mut Admin, wanted: &State, delete: bool) -> Res
         let mut there = described(admin, names).await?;
         if delete {
             for topic in all {
-                let kept = Topic { internal: topic.internal, ..Topic::default() };
+                let kept = Topic { internal: topic.internal || topic.name == SCHEMAS, ..Topic::default() };
                 there.entry(topic.name).or_insert(kept);
             }
         }
@@ -83,7 +86,7 @@ async fn rules(admin: &mut Admin) -> Result<Option<BTreeSet<Rule>>, Failure> {
     }
 }
 
-/// Reads everything. Rules are left out where no authorizer is configured; `with_keys`: users with their credentials.
+/// Reads everything except schemas. Rules are left out where no authorizer is configured; `with_keys`: users with their credentials.
 pub(super) async fn read_all(admin: &mut Admin, with_keys: bool) -> Result<State, Failure> {
     let topics = admin.list_topics(false).await?.into_iter().map(|topic| topic.name).collect();
     let owners = owners_of_configs(admin).await?;
@@ -93,7 +96,7 @@ pub(super) async fn read_all(admin: &mut Admin, with_keys: bool) -> Result<State
         users: Some(users(admin, with_keys).await?),
         quotas: Some(quotas(admin).await?),
         acls: rules(admin).await?,
-        homeless: Vec::new(),
+        ..State::default()
     })
 }
 
@@ -109,7 +112,7 @@ async fn described(admin: &mut Admin, names: Vec<String>) -> Result<BTreeMap<Str
             partitions: Some(count(topic.partitions.len())),
             replication_factor: factor,
             configs: topic.configs.into_iter().map(|(name, value)| (name, Some(value))).collect(),
-            internal: topic.internal,
+            internal: topic.internal || topic.name == SCHEMAS,
         };
         (topic.name, described)
     };
@@ -196,7 +199,11 @@ impl From<Rule> for admin::Acl {
 }
 
 /// Has the cluster check every step that it can check without making it. All refusals at once.
-pub(super) async fn check(admin: &mut Admin, changes: &[Change]) -> Vec<Failure> {
+pub(super) async fn check(
+    admin: &mut Admin,
+    registry: Option<&Registry>,
+    changes: &[Change],
+) -> Vec<Failure> {
     let mut failures = Vec::new();
     let mut words = std::collections::BTreeSet::new();
     for change in changes {
@@ -213,14 +220,20 @@ pub(super) async fn check(admin: &mut Admin, changes: &[Change]) -> Vec<Failure>
                     words.insert((rule.resource_type.clone(), rule.pattern.clone(), rule.operation.clone()));
                 if new { probe(admin, rule).await } else { Ok(()) }
             }
+            // They depend on each other, and are checked together below.
+            Change::Schema(_) => Ok(()),
             // What these need is known from what was read.
             Change::RemoveRule(_) | Change::RemoveUser { .. } | Change::DeleteTopic { .. } => Ok(()),
             Change::CreateTopic { .. }
             | Change::AddPartitions { .. }
             | Change::AlterConfigs { .. }
-            | Change::AlterQuota { .. } => carry_out(admin, change, true).await,
+            | Change::AlterQuota { .. } => carry_out(admin, None, change, true).await,
         };
         failures.extend(checked.err());
+    }
+    if let Some(registry) = registry {
+        failures
+            .extend(schemas::cluster::check(registry, changes.iter().filter_map(Change::of_schemas)).await);
     }
     failures
 }
@@ -245,7 +258,11 @@ pub(super) fn together(changes: &[Change]) -> usize {
 }
 
 /// Makes some steps that belong together.
-pub(super) async fn carry_out_all(admin: &mut Admin, changes: &[Change]) -> Result<(), Failure> {
+pub(super) async fn carry_out_all(
+    admin: &mut Admin,
+    registry: Option<&Registry>,
+    changes: &[Change],
+) -> Result<(), Failure> {
     let rules: Vec<admin::Acl> = changes
         .iter()
         .filter_map(|change| match change {
@@ -257,13 +274,21 @@ pub(super) async fn carry_out_all(admin: &mut Admin, changes: &[Change]) -> Resu
         return admin.create_acls(rules).await;
     }
     for change in changes {
-        carry_out(admin, change, false).await?;
+        carry_out(admin, registry, change, false).await?;
     }
     Ok(())
 }
 
-async fn carry_out(admin: &mut Admin, change: &Change, validate_only: bool) -> Result<(), Failure> {
+async fn carry_out(
+    admin: &mut Admin,
+    registry: Option<&Registry>,
+    change: &Change,
+    validate_only: bool,
+) -> Result<(), Failure> {
     match change {
+        Change::Schema(step) => {
+            schemas::cluster::carry_out(registry.ok_or(RegistryError::NoBroker)?, step).await
+        }
         Change::SetUser { name, user, .. } => set_user(admin, name, user).await,
         Change::CreateTopic { name, topic } => create_topic(admin, name, topic, validate_only).await,
         Change::AddPartitions { name, to, .. } => {

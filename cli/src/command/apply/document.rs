@@ -11,13 +11,12 @@ use bytes::Bytes;
 use ottla_proto::admin::ConfigScope;
 use serde::{Deserialize, Serialize};
 
+use super::schemas::document::{self as schemas, SubjectEntry};
 use super::state::{Entity, Keys, Owner, Password, Rule, State, Topic, User};
 use crate::failure::Failure;
 
 /// The name of the one cluster resource.
 const CLUSTER_NAME: &str = "kafka-cluster";
-/// A file that is longer is none that a person wrote.
-const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 /// One document. What a section does not name is only looked at with `--delete`; what has no section never.
 #[derive(Debug, Default, Deserialize, Serialize)]
@@ -33,6 +32,8 @@ pub(super) struct Document {
     quotas: Option<Vec<QuotaEntry>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     acls: Option<Vec<RuleEntry>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    schemas: Option<Vec<SubjectEntry>>,
 }
 
 #[derive(Debug, Deserialize, Serialize)]
@@ -196,9 +197,7 @@ impl Scalar {
 pub(super) fn read(files: &[PathBuf]) -> anyhow::Result<State> {
     let mut state = State::default();
     for file in files {
-        let text = load(file)?;
-        let documents: Vec<Document> = serde_saphyr::from_multiple(&text)
-            .map_err(|error| Failure::usage(format!("{}: {error}", file.display())))?;
+        let documents: Vec<Document> = super::file::documents(file)?;
         let folder = file.parent().unwrap_or(Path::new("")).to_owned();
         for document in documents {
             document.add_to(&mut state, &folder).with_context(|| file.display().to_string())?;
@@ -207,24 +206,11 @@ pub(super) fn read(files: &[PathBuf]) -> anyhow::Result<State> {
     Ok(state)
 }
 
-fn load(file: &Path) -> anyhow::Result<String> {
-    use std::io::Read;
-    let mut text = String::new();
-    let cannot = || format!("cannot read {}", file.display());
-    if file == Path::new("-") {
-        std::io::stdin().take(FILE_BYTES_MAX).read_to_string(&mut text).with_context(cannot)?;
-    } else {
-        let opened = std::fs::File::open(file).with_context(cannot)?;
-        opened.take(FILE_BYTES_MAX).read_to_string(&mut text).with_context(cannot)?;
-    }
-    Ok(text)
-}
-
 fn values(configs: BTreeMap<String, Option<Scalar>>) -> BTreeMap<String, Option<String>> {
     configs.into_iter().map(|(name, value)| (name, value.map(|value| value.text()))).collect()
 }
 
-fn twice(what: &str) -> Failure {
+pub(super) fn twice(what: &str) -> Failure {
     Failure::usage(format!("{what} defined more than once"))
         .hint("keep only one definition, across all files")
 }
@@ -281,6 +267,9 @@ impl Document {
                 acls.extend(entry.rules()?);
             }
         }
+        if let Some(entries) = self.schemas {
+            schemas::add(state.schemas.get_or_insert_default(), entries, folder)?;
+        }
         Ok(())
     }
 
@@ -331,7 +320,9 @@ impl Document {
             quotas.into_iter().map(entry).collect()
         });
         let acls = state.acls.map(entries_of_rules);
-        Self { topics, configs, users, quotas, acls }
+        // Older versions refuse a file with this section.
+        let schemas = state.schemas.map(schemas::entries).filter(|entries| !entries.is_empty());
+        Self { topics, configs, users, quotas, acls, schemas }
     }
 }
 

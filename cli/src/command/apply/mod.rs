@@ -2,21 +2,26 @@
 
 mod cluster;
 mod document;
+mod file;
 mod plan;
+mod schemas;
 mod show;
 mod state;
 
 use std::path::PathBuf;
 
 use clap::Args;
+use ottla_metadata::internal_topics::SCHEMAS;
 
 use self::document::Document;
 use self::show::PlanDocument;
+use self::state::State;
 use super::topic::ask;
 use crate::admin::Admin;
 use crate::failure::{Drifted, Failure, Failures};
 use crate::output;
 use crate::profile::Session;
+use crate::registry::{Registry, RegistryError};
 
 /// The arguments.
 #[derive(Debug, Args)]
@@ -48,6 +53,11 @@ A file may contain the sections below. If you omit a section, Ottla leaves every
       resource_type: topic
       resource_name: orders
       operation: [read, write]
+  schemas:
+    - subject: orders-value                     omit it for the settings of the whole registry
+      compatibility: full
+      versions:
+        - file: order.avsc                      or schema: TEXT; an export also has version and id
 
 Ottla does not change the passwords of existing users; use 'ottla user add' for that.
 
@@ -64,7 +74,7 @@ pub(crate) struct Apply {
     /// Do not ask for confirmation
     #[arg(long, short, conflicts_with = "export")]
     yes: bool,
-    /// Delete anything that the files do not mention: topics (including all their records), settings, users, quotas and ACLs
+    /// Delete anything that the files do not mention: topics (including all their records), settings, users, quotas, ACLs and subjects (soft delete)
     #[arg(long, conflicts_with = "export")]
     delete: bool,
     /// Print the current state of the cluster in the same format as these files
@@ -82,10 +92,11 @@ impl Apply {
         }
         let wanted = document::read(&self.files)?;
         let mut admin = Admin::connect(session).await?;
-        let current = cluster::read(&mut admin, &wanted, self.delete).await?;
+        let mut current = cluster::read(&mut admin, &wanted, self.delete).await?;
+        let registry = read_schemas(&mut admin, session, &wanted, &mut current).await?;
         let plan = plan::plan(&wanted, &current, self.delete).map_err(Failures)?;
         let changes = &plan.changes;
-        Failures::check(cluster::check(&mut admin, changes).await)?;
+        Failures::check(cluster::check(&mut admin, registry.as_ref(), changes).await)?;
         let shown = PlanDocument::new(&plan, false);
         if self.check || changes.is_empty() {
             let drifted = !changes.is_empty() || !plan.missing.is_empty();
@@ -107,7 +118,7 @@ impl Apply {
         while let Some(left) = changes.get(done..).filter(|left| !left.is_empty()) {
             let count = cluster::together(left);
             let step = left.get(..count).unwrap_or(left);
-            if let Err(failure) = cluster::carry_out_all(&mut admin, step).await {
+            if let Err(failure) = cluster::carry_out_all(&mut admin, registry.as_ref(), step).await {
                 let made = format!("{done} of {} steps succeeded; the next one failed: ", changes.len());
                 return Err(failure.prefixed(&made).into());
             }
@@ -118,12 +129,42 @@ impl Apply {
     }
 }
 
+/// Adds the schemas to `current`, if the files have that section. Without a registry, all other sections are still applied.
+async fn read_schemas(
+    admin: &mut Admin,
+    session: &Session,
+    wanted: &State,
+    current: &mut State,
+) -> Result<Option<Registry>, Failure> {
+    let Some(subjects) = &wanted.schemas else { return Ok(None) };
+    match Registry::find(admin, session).await {
+        Ok(registry) => {
+            current.schemas = Some(schemas::cluster::read(&registry, subjects).await?);
+            return Ok(Some(registry));
+        }
+        Err(RegistryError::Unsupported) if subjects.is_empty() => {}
+        Err(error) => current.homeless.push(Failure::from(error).prefixed("skipped the schemas: ")),
+    }
+    Ok(None)
+}
+
 async fn export(session: &Session, with_keys: bool) -> anyhow::Result<()> {
     let mut admin = Admin::connect(session).await?;
-    let document = Document::of(cluster::read_all(&mut admin, with_keys).await?);
+    let mut state = cluster::read_all(&mut admin, with_keys).await?;
+    let has_schemas = admin.list_topics(true).await?.iter().any(|topic| topic.name == SCHEMAS);
+    let subjects = match Registry::find(&mut admin, session).await {
+        Ok(registry) => schemas::cluster::read_all(&registry).await.map(Some),
+        Err(RegistryError::Unsupported) => Ok(None),
+        Err(_) if !has_schemas => Ok(None),
+        Err(error) => Err(error.into()),
+    };
+    // The rest is worth having, but a script must notice that its backup is not complete.
+    let outcome = subjects.map(|subjects| state.schemas = subjects);
+    let document = Document::of(state);
     let yaml = |document: &Document| match serde_json::to_value(document) {
         Ok(value) => output::yaml(&value),
         Err(error) => Failure::new(error.to_string()).to_string(),
     };
-    session.output.show(&document, yaml)
+    session.output.show(&document, yaml)?;
+    Ok(outcome.map_err(|failure| failure.prefixed("the export does not contain the schemas: "))?)
 }

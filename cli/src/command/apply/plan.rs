@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_metadata::config::{ConfigKind, definition};
 
 use super::document::Scope;
+use super::schemas;
 use super::state::{Configs, Entity, Owner, Rule, State, Topic, User};
 use crate::failure::Failure;
 
@@ -17,6 +18,7 @@ pub(super) enum Change {
     AlterConfigs { of: Configured, change: BTreeMap<String, Setting> },
     AlterQuota { entity: Entity, is_new: bool, change: BTreeMap<String, (Option<f64>, Option<f64>)> },
     AddRule(Rule),
+    Schema(schemas::plan::Step),
     RemoveRule(Rule),
     RemoveUser { name: String, mechanisms: Vec<String> },
     DeleteTopic { name: String },
@@ -46,6 +48,11 @@ pub(super) enum Action {
 }
 
 impl Change {
+    /// The step, if it is one for the schema registry.
+    pub(super) fn of_schemas(&self) -> Option<&schemas::plan::Step> {
+        if let Self::Schema(step) = self { Some(step) } else { None }
+    }
+
     /// Which kind of step it is.
     pub(super) fn action(&self) -> Action {
         match self {
@@ -59,6 +66,7 @@ impl Change {
             }
             Self::AddPartitions { .. } | Self::AlterConfigs { .. } => Action::Change,
             Self::RemoveRule(_) | Self::RemoveUser { .. } | Self::DeleteTopic { .. } => Action::Delete,
+            Self::Schema(step) => step.action(),
         }
     }
 
@@ -71,9 +79,11 @@ impl Change {
             Self::AddPartitions { .. } => 3,
             Self::AlterQuota { .. } => 4,
             Self::AddRule(_) => 5,
-            Self::RemoveRule(_) => 6,
-            Self::RemoveUser { .. } => 7,
-            Self::DeleteTopic { .. } => 8,
+            // They keep their own order.
+            Self::Schema(_) => 6,
+            Self::RemoveRule(_) => 7,
+            Self::RemoveUser { .. } => 8,
+            Self::DeleteTopic { .. } => 9,
         }
     }
 }
@@ -105,6 +115,12 @@ pub(super) fn plan(wanted: &State, current: &State, delete: bool) -> Result<Plan
     // Where no authorizer is configured there are none to compare with.
     if let (Some(rules), Some(there)) = (&wanted.acls, &current.acls) {
         planner.rules(rules, there);
+    }
+    if let (Some(subjects), Some(there)) = (&wanted.schemas, &current.schemas) {
+        match schemas::plan::plan(subjects, there, delete) {
+            Ok(steps) => planner.changes.extend(steps.into_iter().map(Change::Schema)),
+            Err(failures) => planner.failures.extend(failures),
+        }
     }
     let Planner { mut changes, missing, failures, .. } = planner;
     changes.sort_by_key(Change::order);

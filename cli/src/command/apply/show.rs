@@ -117,6 +117,7 @@ fn parts(change: &Change) -> (&'static str, String, Vec<String>) {
             ("quota of", entity.to_string(), change.iter().map(line).collect())
         }
         Change::AddRule(rule) | Change::RemoveRule(rule) => ("rule:", rule.to_string(), Vec::new()),
+        Change::Schema(step) => step.parts(),
         Change::RemoveUser { name, mechanisms } => ("user", name.clone(), mechanisms.clone()),
         Change::DeleteTopic { name } => ("topic", name.clone(), vec!["including all its records".to_owned()]),
     }

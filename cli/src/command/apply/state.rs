@@ -8,6 +8,7 @@ use anyhow::Context;
 use bytes::Bytes;
 
 use super::document::Scope;
+use super::schemas::Subjects;
 use crate::failure::Failure;
 
 /// Settings by name. On the side that is wanted, `None` takes one back; on the side that is, `None` is a secret.
@@ -21,6 +22,7 @@ pub(super) struct State {
     pub(super) users: Option<BTreeMap<String, User>>,
     pub(super) quotas: Option<BTreeMap<Entity, BTreeMap<String, Option<f64>>>>,
     pub(super) acls: Option<BTreeSet<Rule>>,
+    pub(super) schemas: Option<Subjects>,
     /// Only of a cluster: what is wanted and has no place in it yet, each with its reason.
     pub(super) homeless: Vec<Failure>,
 }
@@ -31,7 +33,7 @@ pub(super) struct Topic {
     pub(super) partitions: Option<i32>,
     pub(super) replication_factor: Option<i32>,
     pub(super) configs: Configs,
-    /// The cluster's own: never deleted.
+    /// The cluster's own, or the schema registry's: never deleted or exported.
     pub(super) internal: bool,
 }
 

@@ -20,6 +20,7 @@ use crate::client::records::Consumed;
 use crate::client::{self};
 use crate::failure::Failure;
 use crate::profile::Session;
+use crate::registry::decoder::{Decoded, Decoder};
 use crate::server::signals::Stop;
 
 /// The arguments.
@@ -27,6 +28,7 @@ use crate::server::signals::Stop;
 #[command(after_help = "Examples:
   ottla consume orders --from beginning --count 10
   ottla consume orders --from -15m --format '%p %o %k %v\\n'
+  ottla consume orders --schema
   ottla consume orders --group billing --json")]
 pub(crate) struct Consume {
     /// Topics to read
@@ -54,6 +56,9 @@ pub(crate) struct Consume {
     /// Print each record as a JSON object on its own line
     #[arg(long)]
     json: bool,
+    /// Decode keys and values that were written with a schema from the registry, and print them as JSON
+    #[arg(long)]
+    schema: bool,
     /// Whether to show records from open and aborted transactions
     #[arg(long, value_enum, default_value_t)]
     isolation: Isolation,
@@ -80,6 +85,7 @@ impl Consume {
             out: io::BufWriter::with_capacity(256 * 1024, io::stdout()),
             json: self.json || session.output.is_machine(),
             format: &self.format,
+            decoder: if self.schema { Some(Decoder::new(session).await?) } else { None },
             left: self.count.unwrap_or(u64::MAX),
         };
         let mut stop = Stop::new()?;
@@ -134,7 +140,7 @@ impl Consume {
                 records = fetcher.next() => records.map_err(Failure::from)?,
                 () = stop.wait() => return Ok(()),
             };
-            sink.take(&records, ends.as_ref())?;
+            sink.take(&records, ends.as_ref()).await?;
         }
         Ok(())
     }
@@ -232,7 +238,7 @@ impl Generation {
             tokio::select! {
                 records = self.fetcher.next(), if !self.fetcher.positions().is_empty() => {
                     let records = records.map_err(Failure::from)?;
-                    let all = sink.take(&records, self.ends.as_ref())?;
+                    let all = sink.take(&records, self.ends.as_ref()).await?;
                     for record in &records[..all] {
                         shown.insert((record.topic.clone(), record.partition), record.offset + 1);
                     }
@@ -270,13 +276,14 @@ struct Sink<'a> {
     out: io::BufWriter<io::Stdout>,
     json: bool,
     format: &'a RecordFormat,
+    decoder: Option<Decoder<'a>>,
     /// How many more are wanted.
     left: u64,
 }
 
 impl Sink<'_> {
     /// Shows records, as many as are wanted and none behind the end; gives how many were dealt with.
-    fn take(
+    async fn take(
         &mut self,
         records: &[Consumed],
         ends: Option<&BTreeMap<TopicPartition, i64>>,
@@ -291,16 +298,35 @@ impl Sink<'_> {
             if behind {
                 continue;
             }
-            if self.json {
-                serde_json::to_writer(&mut self.out, &record.to_json()).map_err(io::Error::from)?;
-                self.out.write_all(b"\n")?;
-            } else {
-                self.format.write(record, &mut self.out)?;
-            }
+            let decoded = match &mut self.decoder {
+                Some(decoder) => decoder.decode(record).await?,
+                None => Decoded::default(),
+            };
+            self.write(record, decoded)?;
             self.left -= 1;
         }
         self.out.flush()?;
         Ok(records.len())
+    }
+
+    fn write(&mut self, record: &Consumed, Decoded { key, value }: Decoded) -> io::Result<()> {
+        if self.json {
+            let mut shown = record.to_json();
+            for (name, decoded) in [("key", key), ("value", value)] {
+                if let Some(decoded) = decoded {
+                    shown[name] = decoded;
+                }
+            }
+            serde_json::to_writer(&mut self.out, &shown)?;
+            return self.out.write_all(b"\n");
+        }
+        if key.is_none() && value.is_none() {
+            return self.format.write(record, &mut self.out);
+        }
+        let mut shown = record.clone();
+        shown.key = key.map(|key| key.to_string().into()).or(shown.key);
+        shown.value = value.map(|value| value.to_string().into()).or(shown.value);
+        self.format.write(&shown, &mut self.out)
     }
 }
 

@@ -55,7 +55,7 @@ async function call(method, path, { query, body, signal } = {}) {
 export const get = (path, query, signal) => call("GET", path, { query, signal });
 export const post = (path, body) => call("POST", path, { body });
 export const put = (path, body) => call("PUT", path, { body });
-export const remove = (path) => call("DELETE", path);
+export const remove = (path, query) => call("DELETE", path, { query });
 
 /** A part of a path. */
 export const part = encodeURIComponent;

@@ -75,6 +75,11 @@ export function field(label, input, note) {
   return h("label", { class: "field" }, label, input, note ? h("span", { class: "faint" }, note) : null);
 }
 
+/** A list to choose from; each option is a word, or [value, text]. */
+export function choice(name, options, properties) {
+  return h("select", { name, ...properties }, options.map((option) => [option].flat()).map(([value, text = value]) => h("option", { value }, text)));
+}
+
 /** `name=value` lines as an object; throws at a line that is neither. */
 export function pairs(text) {
   const found = {};

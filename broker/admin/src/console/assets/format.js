@@ -73,3 +73,43 @@ export function hex(data) {
   }
   return lines.join("\n");
 }
+
+/** A registry's name for a type of schema, as people write it. */
+export const schemaType = (type) => ({ AVRO: "Avro", JSON: "JSON Schema", PROTOBUF: "Protobuf" })[type] ?? type;
+
+/** An inner object or array of at most so many characters stays on one line. */
+const LINE_LENGTH_MAX = 72;
+/** Deeper levels are not indented further, or the text would grow with the square of its depth. */
+const INDENTS_MAX = 32;
+
+/** JSON text on several lines. It is not parsed, because that would change numbers beyond 2^53. */
+export function indented(json) {
+  const tokens = json.match(/"(?:[^"\\]|\\.)*"|[{}[\],:]|[^\s"{}[\],:]+/g) ?? [];
+  const step = (token) => (token === "{" || token === "[" ? 1 : token === "}" || token === "]" ? -1 : 0);
+  const spaced = (token) => (token === "," || token === ":" ? `${token} ` : token);
+  // An array of objects never shares a line: its items are what people compare.
+  function shortEnd(start) {
+    for (let at = start, open = 0, length = 0; at < tokens.length; at += 1) {
+      length += spaced(tokens[at]).length;
+      open += step(tokens[at]);
+      if (length > LINE_LENGTH_MAX || (tokens[at] === "[" && tokens[at + 1] === "{")) break;
+      if (open === 0) return at;
+    }
+    return start;
+  }
+  let text = "";
+  let depth = 0;
+  const newLine = () => `\n${"  ".repeat(Math.max(0, Math.min(depth, INDENTS_MAX)))}`;
+  for (let at = 0; at < tokens.length; at += 1) {
+    const token = tokens[at];
+    const end = step(token) > 0 && (at > 0 || tokens.length === 2) ? shortEnd(at) : at;
+    if (end > at) {
+      text += tokens.slice(at, end + 1).map(spaced).join("");
+      at = end;
+    } else {
+      depth += step(token);
+      text += step(token) < 0 ? newLine() + token : step(token) > 0 || token === "," ? token + newLine() : spaced(token);
+    }
+  }
+  return text;
+}

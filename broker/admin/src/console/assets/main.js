@@ -11,6 +11,9 @@ import { groups, group } from "./groups.js";
 import { brokers, broker } from "./brokers.js";
 import { configs } from "./configs.js";
 import { acls } from "./acls.js";
+import { quotas } from "./quotas.js";
+import { schemas, subject } from "./schemas.js";
+import { users } from "./users.js";
 
 /** Pages by their path; a colon takes a part of it. */
 const PAGES = [
@@ -24,10 +27,15 @@ const PAGES = [
   [["brokers", ":id"], broker],
   [["configs"], configs],
   [["configs", ":scope", ":name"], configs],
+  [["schemas"], schemas],
+  [["schemas", ":name"], subject],
+  [["users"], users],
   [["acls"], acls],
+  [["quotas"], quotas],
 ];
 
-const NAVIGATION = [["Overview", "", "o"], ["Topics", "topics", "t"], ["Groups", "groups", "g"], ["Brokers", "brokers", "b"], ["Configs", "configs", "c"], ["ACLs", "acls", "a"]];
+const NAVIGATION = [["Overview", "", "o"], ["Topics", "topics", "t"], ["Schemas", "schemas", "s"], ["Groups", "groups", "g"], ["Brokers", "brokers", "b"], ["Configs", "configs", "c"],
+  ["Users", "users", "u"], ["ACLs", "acls", "a"], ["Quotas", "quotas", "q"]];
 
 const main = document.getElementById("main");
 const notice = document.getElementById("notice");
@@ -83,6 +91,8 @@ async function open() {
   fill(document.getElementById("nav"), NAVIGATION.map(([title, word, key]) => h("a", {
     href: `#/${word}`, title: `g ${key}`, "aria-current": (parts[0] ?? "") === word ? "page" : null,
   }, title)));
+  // A narrow window has no room for all of them.
+  document.querySelector("#nav [aria-current]")?.scrollIntoView({ block: "nearest", inline: "nearest" });
   const match = found(parts);
   if (!match) {
     state.page = null;
@@ -214,8 +224,9 @@ document.getElementById("theme").addEventListener("click", toggleTheme);
 document.getElementById("help").addEventListener("click", help);
 
 function help() {
-  const keys = [["/", "search"], ["g o", "overview"], ["g t", "topics"], ["g g", "groups"], ["g b", "brokers"], ["g c", "configs"], ["g a", "ACLs"], ["j k", "move down and up in a list"],
-    ["Enter", "open"], ["n p", "next and previous page"], ["Esc", "close, or leave the list"], ["1 2 3", "partitions, messages and configs of a topic"], ["f", "follow the newest messages"], ["c", "create a topic"], ["r", "refresh"], ["d", "switch between light and dark"], ["?", "show this list"]];
+  const keys = [["/", "search"], ["g o", "overview"], ["g t", "topics"], ["g s", "schemas"], ["g g", "groups"], ["g b", "brokers"], ["g c", "configs"],
+    ["g u", "users"], ["g a", "ACLs"], ["g q", "quotas"], ["j k", "move down and up in a list"],
+    ["Enter", "open"], ["n p", "next and previous page"], ["Esc", "close, or leave the list"], ["1 2 3", "partitions, messages and configs of a topic"], ["f", "follow the newest messages"], ["c", "create a topic, user, ACL or quota"], ["r", "refresh"], ["d", "switch between light and dark"], ["?", "show this list"]];
   show("Keyboard", h("div", { class: "keys" }, keys.map(([key, what]) => [h("span", {}, key.split(" ").map((one) => [h("kbd", {}, one), " "])), h("span", {}, what)])), { broad: false });
 }
 

@@ -3,7 +3,7 @@
 import { get, part } from "./api.js";
 import { errorText, show } from "./dialog.js";
 import { h, fill } from "./dom.js";
-import { bytes, count, fromBase64, hex, plural, sentence, time } from "./format.js";
+import { bytes, count, fromBase64, hex, indented, plural, schemaType, sentence, time } from "./format.js";
 import { table } from "./table.js";
 
 const FROM = [["newest", "newest"], ["oldest", "oldest"], ["offset", "from offset"], ["before", "before offset"], ["time", "from time"]];
@@ -178,6 +178,7 @@ function local(ms) {
 /** The beginning of a key or value, on one line. */
 function preview(field) {
   if (field === null || field === undefined) return h("span", { class: "faint" }, "null");
+  if (field.decoded) return [h("span", { class: "tag accent" }, schemaType(field.schema.type)), " ", preview(field.decoded)];
   if (field.text !== undefined) return field.text === "" ? h("span", { class: "faint" }, "empty") : h("span", { title: field.text.slice(0, 300) }, field.text.slice(0, 400));
   const data = fromBase64(field.base64).slice(0, 64);
   return h("span", { class: "soft", title: "not text" }, [...data].map((byte) => byte.toString(16).padStart(2, "0")).join(" "));
@@ -198,39 +199,46 @@ function content(title, field) {
   const data = field.text === undefined ? fromBase64(field.base64) : new TextEncoder().encode(field.text);
   const body = h("pre", { class: "body", tabindex: 0 });
   const ways = { Text: () => fill(body, field.text ?? new TextDecoder().decode(data)), Hex: () => fill(body, hex(data.slice(0, 65_536))) };
-  const document = parsed(field);
-  if (document !== undefined) ways.JSON = () => fill(body, coloured(document));
+  const json = field.decoded ?? (isJson(field) ? field : undefined);
+  if (json) ways.JSON = () => fill(body, json.cut ? `${json.text}…` : coloured(json.text));
   const buttons = Object.keys(ways).map((way) => h("button", { class: "button small", type: "button", onclick: (event) => use(way, event.currentTarget) }, way));
   function use(way, button) {
     buttons.forEach((other) => other.classList.toggle("first", other === button));
     body.classList.toggle("raw", way === "Hex");
     ways[way]();
   }
-  const preferred = document !== undefined ? "JSON" : field.text !== undefined ? "Text" : "Hex";
+  const preferred = json ? "JSON" : field.text !== undefined ? "Text" : "Hex";
   use(preferred, buttons[Object.keys(ways).indexOf(preferred)]);
-  return h("div", {}, h("div", { class: "head tight" }, h("h2", {}, title), h("span", { class: "soft" }, bytes(field.bytes), field.cut ? " · only the beginning" : ""), h("span", { class: "grow" }), h("div", { class: "tools" }, buttons)), body);
+  return h("div", {}, h("div", { class: "head tight" }, h("h2", {}, title), h("span", { class: "soft" }, bytes(field.bytes), field.cut ? " · only the beginning" : "", schemaNote(field.schema)), h("span", { class: "grow" }), h("div", { class: "tools" }, buttons)), body);
 }
 
-function parsed(field) {
-  if (field.text === undefined || field.cut || !/^\s*[[{"]/.test(field.text)) return undefined;
+/** Which schema a key or value names, and why it is not decoded if it is not. */
+function schemaNote(schema) {
+  if (!schema) return null;
+  const name = schema.guid ? `schema ${schema.guid}` : h("a", { href: `#/schemas?id=${schema.id}&deleted=true` }, `schema ID ${schema.id}`);
+  return [" · ", schema.type ? `${schemaType(schema.type)}, ` : "", name, schema.error ? ` · not decoded: ${schema.error}` : ""];
+}
+
+function isJson(field) {
+  if (field.text === undefined || field.cut || !/^\s*[[{"]/.test(field.text)) return false;
   try {
-    // Numbers beyond 2^53 would be shown as others: such a document stays text.
-    const document = JSON.parse(field.text);
-    return /\d{16,}/.test(field.text) ? undefined : document;
+    JSON.parse(field.text);
+    return true;
   } catch {
-    return undefined;
+    return false;
   }
 }
 
 /** A JSON document, indented, with a colour for each kind. */
-function coloured(document) {
-  const text = JSON.stringify(document, null, 2);
+function coloured(json) {
+  const text = indented(json);
   const parts = [];
   const token = /("(?:[^"\\]|\\.)*")(\s*:)?|(-?\d+(?:\.\d+)?(?:[eE][+-]?\d+)?)|(true|false|null)/g;
   let end = 0;
   for (const match of text.matchAll(token)) {
     parts.push(text.slice(end, match.index));
-    if (match[1]) parts.push(h("span", { class: match[2] ? "json-key" : "json-text" }, match[1]), match[2] ?? "");
+    // Written again, a string shows letters where it had escapes.
+    if (match[1]) parts.push(h("span", { class: match[2] ? "json-key" : "json-text" }, JSON.stringify(JSON.parse(match[1]))), match[2] ?? "");
     else parts.push(h("span", { class: match[3] ? "json-number" : "json-word" }, match[0]));
     end = match.index + match[0].length;
   }

@@ -6,6 +6,7 @@ import { field, form, toast } from "./dialog.js";
 import { h, fill, path } from "./dom.js";
 import { bytes, count, plural } from "./format.js";
 import { messages } from "./messages.js";
+import { produce } from "./produce.js";
 import { pager, table } from "./table.js";
 import { troubled } from "./topics.js";
 
@@ -33,6 +34,10 @@ export function topic({ name, tab = "partitions", query, shell }) {
     });
     if (done) toast(`${name} has ${plural(done.partitions, "partition")}.`);
     shell.look();
+  }
+
+  async function write() {
+    if (await produce(name, about.partitions)) shell.look();
   }
 
   async function drop() {
@@ -69,6 +74,7 @@ export function topic({ name, tab = "partitions", query, shell }) {
       about = await get(`/topics/${part(name)}`, wanted, signal);
       fill(sub, plural(about.partitions, "partition"), ` · ${plural(about.replication_factor, "replica")} each · `, troubled(about), about.internal ? [" ", h("span", { class: "tag" }, "internal")] : null);
       fill(actions,
+        about.may.write && !about.internal ? h("button", { class: "button", type: "button", onclick: write }, "Produce message") : null,
         about.may.alter ? h("button", { class: "button", type: "button", onclick: grow }, "Add partitions") : null,
         about.may.delete && !about.internal ? h("button", { class: "button danger", type: "button", onclick: drop }, "Delete") : null);
       await inner.update(asked, signal, about);

@@ -1,0 +1,108 @@
+//! `POST /topics/{name}/messages`: writes one message as the caller, so that ACLs, quotas and schema validation apply.
+
+use std::sync::Arc;
+
+use axum::Extension;
+use axum::extract::{Path, State};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
+use ottla_api::handlers::authorization::Operation;
+use ottla_api::identity::Identity;
+use ottla_rest::{NewRecord, RestError, produce_one};
+use ottla_schema::Budget;
+use ottla_schema::framing::{self, SchemaMark};
+use ottla_wire::error_code::ErrorCode;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::answer::{Answer, ApiError, Json};
+use super::login::Caller;
+use super::{Console, body};
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NewMessage {
+    key: Option<Content>,
+    /// May be null, but not missing: a forgotten value must not delete a key.
+    #[serde(deserialize_with = "Option::deserialize")]
+    value: Option<Content>,
+    #[serde(default)]
+    headers: Vec<(String, Option<String>)>,
+    partition: Option<i32>,
+}
+
+/// A key or a value.
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Content {
+    Text(String),
+    Base64(String),
+    /// For the topic's latest schema. It comes as text, because JavaScript would round large numbers.
+    Json(String),
+}
+
+/// The handler.
+pub(super) async fn write(
+    State(console): State<Arc<Console>>,
+    Extension(caller): Extension<Caller>,
+    Path(topic): Path<String>,
+    body: Bytes,
+) -> Answer {
+    let (context, identity) = (console.context()?, caller.identity(&console)?);
+    // The leader checks again. This saves the work of encoding.
+    caller.access(&console).topic(Operation::Write, &topic).map_err(ApiError::plain)?;
+    let NewMessage { key, value, headers, partition } = body::read(&body)?;
+    let record = NewRecord {
+        partition,
+        key: bytes_of(&console, &identity, &topic, "key", key).await?,
+        value: bytes_of(&console, &identity, &topic, "value", value).await?,
+        headers: headers.into_iter().map(|(name, value)| (name, value.map(Bytes::from))).collect(),
+        timestamp_ms: None,
+    };
+    let produced = produce_one(context, &identity, &topic, record).await.map_err(refused)?;
+    Ok(Json(json!({ "partition": produced.partition, "offset": produced.offset })))
+}
+
+async fn bytes_of(
+    console: &Console,
+    identity: &Identity,
+    topic: &str,
+    side: &str,
+    content: Option<Content>,
+) -> Result<Option<Bytes>, ApiError> {
+    let invalid = |reason: String| ApiError::invalid(format!("the {side} {reason}"));
+    let bytes = match content {
+        None => return Ok(None),
+        Some(Content::Text(text)) => text.into_bytes(),
+        Some(Content::Base64(text)) => {
+            BASE64.decode(text.trim()).map_err(|error| invalid(format!("is not valid base64: {error}")))?
+        }
+        Some(Content::Json(text)) => {
+            let value = serde_json::from_str(&text)
+                .map_err(|error| invalid(format!("is not valid JSON: {error}")))?;
+            let (context, subject) = (console.context()?, format!("{topic}-{side}"));
+            let latest = context.schema_version(identity, &subject, None).await?;
+            let schema = context.schemas.parsed(SchemaMark::Id(latest.id)).await?;
+            let mut bytes = framing::prefix(latest.id).to_vec();
+            let encoded = console.compute(|| schema.encode(&value, &mut bytes, &mut Budget::default())).await;
+            encoded.map_err(|error| {
+                invalid(format!("does not match version {} of {subject}: {error}", latest.version))
+            })?;
+            bytes
+        }
+    };
+    Ok(Some(bytes.into()))
+}
+
+fn refused(error: RestError) -> ApiError {
+    let code = match error.status() {
+        403 => ErrorCode::TopicAuthorizationFailed,
+        404 => ErrorCode::UnknownTopicOrPartition,
+        413 => ErrorCode::MessageTooLarge,
+        429 => ErrorCode::ThrottlingQuotaExceeded,
+        500.. => ErrorCode::RequestTimedOut,
+        _ => ErrorCode::InvalidRecord,
+    };
+    ApiError::of_code(code, error.to_string())
+}

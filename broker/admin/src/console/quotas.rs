@@ -1,0 +1,79 @@
+//! Quotas: how fast users, clients and addresses may be.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use axum::Extension;
+use axum::body::Bytes;
+use axum::extract::{RawQuery, State};
+use ottla_api::handlers::authorization::Operation;
+use ottla_proto::admin as proto;
+use ottla_proto::admin::admin_server::Admin;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::answer::{Answer, Json};
+use super::login::Caller;
+use super::parameters::Parameters;
+use super::{Console, body};
+
+/// Names by type; `None` is the default of the type.
+type Entity = BTreeMap<String, Option<String>>;
+
+#[derive(Serialize)]
+struct Quota {
+    entity: Entity,
+    limits: BTreeMap<String, f64>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Change {
+    entity: Entity,
+    #[serde(default)]
+    set: HashMap<String, f64>,
+    #[serde(default)]
+    unset: Vec<String>,
+    #[serde(default)]
+    validate_only: bool,
+}
+
+/// `GET /quotas?search=&page=&size=`.
+pub(super) async fn list(
+    State(console): State<Arc<Console>>,
+    Extension(caller): Extension<Caller>,
+    RawQuery(query): RawQuery,
+) -> Answer {
+    let parameters = Parameters::parse(query.as_deref())?;
+    let search = parameters.text("search").unwrap_or_default().to_lowercase();
+    let all =
+        console.admin.list_quotas(caller.request(proto::ListQuotasRequest {})).await?.into_inner().quotas;
+    let shown = |quota: proto::Quota| Quota {
+        entity: quota.entity.into_iter().map(|part| (part.r#type, part.name)).collect(),
+        limits: quota.limits.into_iter().collect(),
+    };
+    let has_text =
+        |name: &Option<String>| name.as_deref().unwrap_or("default").to_lowercase().contains(&search);
+    let mut quotas: Vec<Quota> =
+        all.into_iter().map(shown).filter(|quota| quota.entity.values().any(has_text)).collect();
+    quotas.sort_unstable_by(|one, other| one.entity.cmp(&other.entity));
+    let (quotas, page) = parameters.page()?.cut(quotas);
+    let may_alter = caller.access(&console).has_cluster(Operation::AlterConfigs);
+    Ok(Json(json!({ "quotas": quotas, "page": page, "may_alter": may_alter })))
+}
+
+/// `PUT /quotas` with `{"entity", "set", "unset", "validate_only"}`.
+pub(super) async fn alter(
+    State(console): State<Arc<Console>>,
+    Extension(caller): Extension<Caller>,
+    body: Bytes,
+) -> Answer {
+    let Change { entity, set, unset, validate_only } = body::read(&body)?;
+    let answer = json!({ "entity": entity });
+    let entity = entity.into_iter().map(|(kind, name)| proto::QuotaPart { r#type: kind, name }).collect();
+    console
+        .admin
+        .alter_quota(caller.request(proto::AlterQuotaRequest { entity, set, unset, validate_only }))
+        .await?;
+    Ok(Json(answer))
+}
