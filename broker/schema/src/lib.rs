@@ -15,6 +15,7 @@ mod json;
 mod protobuf;
 mod schema;
 mod schema_type;
+pub mod untrusted_json;
 
 pub use budget::Budget;
 pub use error::SchemaError;
