@@ -11,7 +11,7 @@ use ottla_security::ClientSecurity;
 use ottla_wire::encode::Records;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{FetchRequest, FetchResponse, fetch_request, fetch_response};
-use ottla_wire::records::{Batches, ControlRecord, EndTransaction};
+use ottla_wire::records::{Aborted, Batches};
 use ottla_wire::text::Text;
 
 use super::ClientError;
@@ -299,46 +299,10 @@ pub(crate) fn read(
     Ok(next)
 }
 
-/// Which producers' records are those of an aborted transaction, as the log goes by.
-#[derive(Debug)]
-struct Aborted {
-    /// By first offset, the last to come first.
-    ahead: Vec<(i64, i64)>,
-    now: HashSet<i64>,
-}
-
-impl Aborted {
-    fn new(transactions: Vec<fetch_response::AbortedTransaction>) -> Self {
-        let mut ahead: Vec<_> =
-            transactions.into_iter().map(|one| (one.first_offset, one.producer_id)).collect();
-        ahead.sort_unstable_by(|one, other| other.cmp(one));
-        Self { ahead, now: HashSet::new() }
-    }
-
-    /// A batch up to `last_offset` comes.
-    fn advance(&mut self, last_offset: i64) {
-        while let Some((_, producer_id)) = self.ahead.pop_if(|(first, _)| *first <= last_offset) {
-            self.now.insert(producer_id);
-        }
-    }
-
-    fn end(&mut self, producer_id: i64, marker: &ottla_wire::records::Record) {
-        if let Ok(ControlRecord::EndTransaction { end: EndTransaction::Abort, .. }) =
-            ControlRecord::parse(marker)
-        {
-            self.now.remove(&producer_id);
-        }
-    }
-
-    fn holds(&self, producer_id: i64) -> bool {
-        self.now.contains(&producer_id)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use ottla_wire::records::{BatchBuilder, BatchOptions, Marker, end_transaction_marker};
+    use ottla_wire::records::{BatchBuilder, BatchOptions, EndTransaction, Marker, end_transaction_marker};
 
     use super::*;
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use ottla_wire::assignor;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{
     FindCoordinatorRequest, HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
@@ -19,7 +20,6 @@ use ottla_wire::persisted::{
 use ottla_wire::text::Text;
 
 use super::ClientError;
-use super::assignor;
 use super::cluster::{Cluster, RETRY_PAUSE};
 use super::offsets::TopicPartition;
 

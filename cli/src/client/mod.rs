@@ -3,7 +3,6 @@
 //! It uses versions of Produce and Fetch with topic names instead of ids, so it does not notice if a topic is deleted and created
 //! again.
 
-pub(crate) mod assignor;
 pub(crate) mod batch;
 pub(crate) mod cluster;
 pub(crate) mod connection;

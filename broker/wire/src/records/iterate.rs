@@ -180,7 +180,7 @@ impl Batch {
                 limit,
             ))),
         };
-        Ok(RecordIterator { header: self.header, input, left, done: false })
+        Ok(RecordIterator { header: self.header, input, left, done: false, headers_max: usize::MAX })
     }
 
     /// Offsets, timestamps and keys of its records. It skips values, headers and longer keys: a small batch can grow to gigabytes,
@@ -203,6 +203,7 @@ pub struct RecordIterator {
     input: Input,
     left: u32,
     done: bool,
+    headers_max: usize,
 }
 
 /// The records of a batch without values and headers; otherwise as [`RecordIterator`].
@@ -237,6 +238,11 @@ fn slice(bytes: &Bytes, source: &mut SliceSource<'_>, length: usize) -> Result<B
 }
 
 impl RecordIterator {
+    /// Keeps only the first headers of each record: two bytes of a batch make a header that takes 64 in memory.
+    pub fn with_headers_max(self, headers_max: usize) -> Self {
+        Self { headers_max, ..self }
+    }
+
     /// One record further, read as the caller likes.
     fn step<Item>(
         &mut self,
@@ -271,15 +277,16 @@ impl Iterator for RecordIterator {
     type Item = Result<Record, RecordError>;
 
     fn next(&mut self) -> Option<Self::Item> {
+        let headers_max = self.headers_max;
         self.step(|header, input| match input {
             Input::Plain { bytes, at } => {
                 let mut source = SliceSource::at(bytes, *at);
                 let take = |source: &mut SliceSource<'_>, length| slice(bytes, source, length);
-                let record = read_record(&mut source, header, take)?;
+                let record = read_record(&mut source, header, headers_max, take)?;
                 *at = source.index();
                 Ok(record)
             }
-            Input::Stream(source) => read_record(source, header, StreamSource::read_bytes),
+            Input::Stream(source) => read_record(source, header, headers_max, StreamSource::read_bytes),
         })
     }
 }
@@ -288,6 +295,7 @@ impl Iterator for RecordIterator {
 fn read_record<S: Source>(
     source: &mut S,
     header: &BatchHeader,
+    headers_max: usize,
     mut take: impl FnMut(&mut S, usize) -> Result<Bytes, RecordError>,
 ) -> Result<Record, RecordError> {
     let end = begin_record(source)?;
@@ -304,7 +312,10 @@ fn read_record<S: Source>(
     let mut headers = Vec::with_capacity(count.min(HEADERS_RESERVE_MAX));
     for _ in 0..count {
         let key = field(source)?.ok_or(RecordError::NegativeLength(-1))?;
-        headers.push(RecordHeader { key, value: field(source)? });
+        let value = field(source)?;
+        if headers.len() < headers_max {
+            headers.push(RecordHeader { key, value });
+        }
     }
     end_record(source, end)?;
     let (offset, timestamp) = place(header, offset_delta, timestamp_delta);

@@ -1,23 +1,25 @@
 //! Kafka's range assignor: divides the partitions of each topic into contiguous ranges of about the same size, one for each
 //! member that subscribes to the topic, in the order of the member ids.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What each member gets: topics and partitions.
-pub(crate) type Assignments = BTreeMap<String, BTreeMap<String, Vec<i32>>>;
+pub type Assignments = BTreeMap<String, BTreeMap<String, Vec<i32>>>;
 
 /// `members`: id and topics. `partitions`: of each topic that exists.
-pub(crate) fn range(
+pub fn range(
     members: &BTreeMap<String, Vec<String>>,
     partitions: &BTreeMap<String, Vec<i32>>,
 ) -> Assignments {
     let mut all: Assignments = members.keys().map(|id| (id.clone(), BTreeMap::new())).collect();
-    for (topic, partitions) in partitions {
-        let subscribed: Vec<_> =
-            members.iter().filter(|(_, topics)| topics.contains(topic)).map(|(id, _)| id).collect();
-        if subscribed.is_empty() {
-            continue;
+    let mut subscribers: BTreeMap<&String, BTreeSet<&String>> = BTreeMap::new();
+    for (id, topics) in members {
+        for topic in topics {
+            subscribers.entry(topic).or_default().insert(id);
         }
+    }
+    for (topic, subscribed) in subscribers {
+        let Some(partitions) = partitions.get(topic) else { continue };
         let (each, more) = (partitions.len() / subscribed.len(), partitions.len() % subscribed.len());
         let mut rest = partitions.as_slice();
         for (at, id) in subscribed.into_iter().enumerate() {
