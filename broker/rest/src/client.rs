@@ -1,0 +1,196 @@
+//! A user at an address, and how it uses the cluster: topics that it may see, Kafka requests, memory, and time to compute.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_api::BrokerContext;
+use ottla_api::handlers::authorization::{Access, Operation};
+use ottla_api::identity::Identity;
+use ottla_api::turns::Asker;
+use ottla_link::control_runtime::aside;
+use ottla_metadata::image::{MetadataImage, PartitionImage, TopicImage};
+use ottla_security::memory::{Charge, Memory};
+use ottla_wire::error_code::ErrorCode;
+use ottla_wire::messages::Request;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use crate::error::{Code, RestError, Result};
+use crate::limits::{PATIENCE, QUICK_BYTES_MAX, RETRY_PAUSE};
+use crate::node::{Node, Place, User};
+use crate::throttle::Quota;
+
+/// The client ID that quotas see.
+pub(crate) const CLIENT_ID: &str = "ottla-http";
+/// How long we wait for a topic that may just have been created through another node.
+const METADATA_LAG: Duration = Duration::from_millis(250);
+/// How often a request in flight checks whether its broker is still in the cluster.
+const FENCE_CHECK_PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Clone)]
+pub(crate) struct Client {
+    pub(crate) context: Arc<BrokerContext>,
+    pub(crate) node: Arc<Node>,
+    pub(crate) user: Arc<User>,
+    pub(crate) identity: Identity,
+    pub(crate) asker: Asker,
+}
+
+/// Memory that counts for a client and for the process until this is dropped.
+#[derive(Default)]
+pub(crate) struct Held {
+    bytes: usize,
+    parts: Vec<(OwnedSemaphorePermit, Option<Charge>)>,
+}
+
+impl Client {
+    pub(crate) fn new(context: &Arc<BrokerContext>, identity: Identity) -> Self {
+        let node = Node::of(context);
+        let user = node.user(identity.principal.to_string());
+        Self { context: Arc::clone(context), node, user, asker: Asker::from(&identity), identity }
+    }
+
+    /// Lets a request begin.
+    pub(crate) async fn admit(&self) -> Result<Place> {
+        let place = self.node.requests.take(&self.asker, "requests in progress; try again later")?;
+        self.user.throttle.wait(Quota::Requests, Instant::now() + PATIENCE).await?;
+        Ok(place)
+    }
+
+    pub(crate) fn image(&self) -> Arc<MetadataImage> {
+        self.context.image.current()
+    }
+
+    pub(crate) fn rights(&self) -> Access {
+        self.context.rights(&self.identity)
+    }
+
+    pub(crate) fn may(&self, operation: Operation, topic: &str) -> Result<()> {
+        self.rights().topic(operation, topic).map_err(|_| {
+            let user = &self.identity.principal;
+            Code::FORBIDDEN
+                .because(format!("{user} needs an ACL that allows {operation:?} on the topic \"{topic}\""))
+        })
+    }
+
+    /// A topic on which the client may do something. Without that right, it does not learn whether the topic exists.
+    pub(crate) async fn topic(&self, operation: Operation, name: &str) -> Result<TopicImage> {
+        self.may(operation, name)?;
+        let (mut changes, deadline) = (self.context.image.watch(), Instant::now() + METADATA_LAG);
+        loop {
+            if let Some(topic) = self.image().topic_by_name(name) {
+                return Ok(topic.clone());
+            }
+            if !matches!(timeout_at(deadline, changes.changed()).await, Ok(Ok(()))) {
+                return Err(no_topic(name));
+            }
+        }
+    }
+
+    /// Sends a Kafka request once, when the client has a place for it. The caller notes the throttle time.
+    pub(crate) async fn ask<R: Request>(
+        &self,
+        broker: i32,
+        request: &R,
+        version: i16,
+    ) -> Result<R::Response> {
+        let busy = |_| Code::TOO_MANY.because("too many requests wait for brokers; try again later");
+        let _place = timeout(PATIENCE, self.node.relays.wait(&self.asker)).await.map_err(busy)??;
+        self.ask_now(broker, request, version).await
+    }
+
+    /// The same without a place, for callers whose number has a limit of its own.
+    pub(crate) async fn ask_now<R: Request>(
+        &self,
+        broker: i32,
+        request: &R,
+        version: i16,
+    ) -> Result<R::Response> {
+        // A broker that hangs keeps its connections open long after others have taken over its partitions.
+        let fenced = async {
+            sleep(FENCE_CHECK_PAUSE).await;
+            while self.image().broker(broker.into()).is_some_and(|broker| !broker.fenced) {
+                sleep(FENCE_CHECK_PAUSE).await;
+            }
+        };
+        tokio::select! {
+            response = Box::pin(self.context.relay(broker, &self.identity, request, version)) => match response {
+                Ok(response) => return Ok(response),
+                Err(error) if error.is_unsent() => {
+                    let unreachable = Code::NO_BROKER.because(format!("cannot reach broker {broker}"));
+                    return Err(RestError { kafka: Some(ErrorCode::BrokerNotAvailable), ..unreachable });
+                }
+                // It names addresses that are not for clients.
+                Err(error) => tracing::debug!(broker, %error, "cannot relay a request"),
+            },
+            () = fenced => {}
+        }
+        Err(Code::NO_BROKER.because(format!("broker {broker} did not respond")))
+    }
+
+    /// Notes a throttle time that is not about bytes.
+    pub(crate) fn slow_down(&self, throttle_time_ms: i32) {
+        self.user.throttle.note(Quota::Requests, throttle_time_ms);
+    }
+
+    /// Does work that can take long, when it is this client's turn. The time counts for its `request_percentage`.
+    pub(crate) async fn compute<T>(&self, work: impl FnOnce() -> T) -> T {
+        let _first = self.node.turns.first_in_queue(&self.asker).await;
+        let _turn = self.node.turns.next().await;
+        let began = Instant::now();
+        let result = aside(work);
+        self.slow_down(self.context.quotas.count_time(&self.identity.principal, CLIENT_ID, began.elapsed()));
+        result
+    }
+
+    /// Does work that is linear in `bytes`.
+    pub(crate) async fn compute_linear<T>(&self, bytes: usize, work: impl FnOnce() -> T) -> T {
+        if bytes <= QUICK_BYTES_MAX { work() } else { self.compute(work).await }
+    }
+
+    /// Whether it is worth fetching so many bytes, which are counted only when they have arrived.
+    pub(crate) fn has_room(&self, bytes: usize) -> bool {
+        !Memory::of_process().is_full_of_requests() && self.node.turns.wait_with(&self.asker, bytes).is_some()
+    }
+
+    /// Makes `held` count `bytes` in all. A small difference is not counted, so small requests work when memory is short.
+    pub(crate) fn hold(&self, held: &mut Held, bytes: usize) -> Result<()> {
+        let more = bytes.saturating_sub(held.bytes);
+        if more <= QUICK_BYTES_MAX {
+            return Ok(());
+        }
+        let memory = Memory::of_process();
+        let Some(permit) =
+            self.node.turns.wait_with(&self.asker, more).filter(|_| !memory.is_full_of_requests())
+        else {
+            return Err(Code::TOO_MANY.because("too many large requests are in progress; try again later"));
+        };
+        held.parts.push((permit, memory.charge(more)));
+        held.bytes = bytes;
+        Ok(())
+    }
+}
+
+pub(crate) fn no_topic(name: &str) -> RestError {
+    Code::NO_TOPIC.because(format!("the topic \"{name}\" does not exist"))
+}
+
+pub(crate) fn partition_of(topic: &TopicImage, index: i32) -> Result<&PartitionImage> {
+    let partition = usize::try_from(index).ok().and_then(|index| topic.partitions.get(index));
+    partition.map(Arc::as_ref).ok_or_else(|| {
+        Code::NO_PARTITION.because(format!("the topic \"{}\" has no partition {index}", topic.name))
+    })
+}
+
+/// Repeats something that does no harm twice, while leaders or coordinators move.
+pub(crate) async fn retry<T, Attempt: Future<Output = Result<T>>>(
+    attempt: impl Fn() -> Attempt,
+) -> Result<T> {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        match attempt().await {
+            Err(error) if error.is_retriable() && Instant::now() < deadline => sleep(RETRY_PAUSE).await,
+            result => return result,
+        }
+    }
+}

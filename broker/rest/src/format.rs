@@ -1,0 +1,148 @@
+//! Converts keys and values between the JSON of requests and the bytes of records.
+
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use bytes::Bytes;
+use ottla_schema::framing::{self, SchemaMark};
+use ottla_schema::{Budget, Schema, SchemaType};
+use serde_json::value::RawValue;
+
+use crate::client::Client;
+use crate::error::{Code, Result};
+use crate::json;
+
+/// Writes padding, and reads with or without it.
+pub(crate) const BASE64: GeneralPurpose = GeneralPurpose::new(
+    &base64::alphabet::STANDARD,
+    GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
+);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Format {
+    Binary,
+    Json,
+    String,
+    Schema(SchemaType),
+}
+
+impl Format {
+    pub(crate) const NAMES: &str = "binary, json, string, avro, jsonschema or protobuf";
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Binary => "binary",
+            Self::Json => "json",
+            Self::String => "string",
+            Self::Schema(SchemaType::Avro) => "avro",
+            Self::Schema(SchemaType::Json) => "jsonschema",
+            Self::Schema(SchemaType::Protobuf) => "protobuf",
+        }
+    }
+
+    pub(crate) fn from_name(name: &str) -> Option<Self> {
+        let with_schema = [SchemaType::Avro, SchemaType::Json, SchemaType::Protobuf].map(Self::Schema);
+        [Self::Binary, Self::Json, Self::String]
+            .into_iter()
+            .chain(with_schema)
+            .find(|format| format.name().eq_ignore_ascii_case(name))
+    }
+
+    pub(crate) fn media_type(self) -> String {
+        format!("application/vnd.kafka.{}.v2+json", self.name())
+    }
+
+    pub(crate) fn from_media_type(media_type: &str) -> Option<Self> {
+        Self::from_name(media_type.strip_prefix("application/vnd.kafka.")?.strip_suffix(".v2+json")?)
+    }
+}
+
+/// Makes the bytes of a key or value.
+#[derive(Clone)]
+pub(crate) enum Encoder {
+    Binary,
+    Json,
+    String,
+    Schema { id: i32, schema: Arc<Schema> },
+}
+
+impl Encoder {
+    /// The encoder of a format that needs no schema.
+    pub(crate) fn plain(format: Format) -> Option<Self> {
+        match format {
+            Format::Binary => Some(Self::Binary),
+            Format::Json => Some(Self::Json),
+            Format::String => Some(Self::String),
+            Format::Schema(_) => None,
+        }
+    }
+
+    /// The encoder of a registered schema, which must be of the format that the client expects.
+    pub(crate) async fn of_schema(client: &Client, id: i32, expected: Option<Format>) -> Result<Self> {
+        let encoder = Self::Schema { id, schema: client.context.schemas.parsed(SchemaMark::Id(id)).await? };
+        match expected {
+            Some(expected) if expected != encoder.format() => {
+                let (found, expected) = (encoder.format().name(), expected.name());
+                Err(Code::INVALID_SCHEMA.because(format!("schema {id} is {found}, not {expected}")))
+            }
+            _ => Ok(encoder),
+        }
+    }
+
+    pub(crate) fn format(&self) -> Format {
+        match self {
+            Self::Binary => Format::Binary,
+            Self::Json => Format::Json,
+            Self::String => Format::String,
+            Self::Schema { schema, .. } => Format::Schema(schema.schema_type()),
+        }
+    }
+
+    pub(crate) fn schema_id(&self) -> Option<i32> {
+        if let Self::Schema { id, .. } = self { Some(*id) } else { None }
+    }
+
+    pub(crate) fn encode(&self, data: &RawValue, budget: &mut Budget) -> Result<Bytes> {
+        let string = || serde_json::from_str::<String>(data.get()).ok();
+        let bytes = match self {
+            Self::Binary => string()
+                .and_then(|text| BASE64.decode(text).ok())
+                .ok_or_else(|| Code::INVALID_PAYLOAD.because("binary data must be a string in base64"))?,
+            Self::Json => json::compact(data),
+            Self::String => string()
+                .ok_or_else(|| Code::INVALID_PAYLOAD.because("the data must be a string"))?
+                .into_bytes(),
+            Self::Schema { id, schema } => {
+                let mut bytes = framing::prefix(*id).to_vec();
+                schema.encode(&json::tree(data)?, &mut bytes, budget).map_err(|error| {
+                    Code::SCHEMA_MISMATCH.because(format!("the data does not fit schema {id}: {error}"))
+                })?;
+                bytes
+            }
+        };
+        Ok(bytes.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_format_makes_its_bytes() {
+        let encode = |encoder: &Encoder, text: &str| {
+            encoder.encode(json::parse(text.as_bytes()).unwrap(), &mut Budget::default())
+        };
+        let avro = Encoder::Schema {
+            id: 7,
+            schema: Arc::new(Schema::parse(SchemaType::Avro, "\"long\"", &[]).unwrap()),
+        };
+        assert_eq!(encode(&Encoder::Binary, "\"aGk\"").unwrap(), "hi");
+        assert_eq!(encode(&Encoder::String, "\"hi\"").unwrap(), "hi");
+        assert_eq!(encode(&Encoder::Json, "\"hi\"").unwrap(), "\"hi\"");
+        assert_eq!(*encode(&avro, "1").unwrap(), [0, 0, 0, 0, 7, 2]);
+        assert_eq!(encode(&avro, "\"hi\"").unwrap_err().code, Code::SCHEMA_MISMATCH);
+        assert_eq!(encode(&Encoder::Binary, "\"!\"").unwrap_err().code, Code::INVALID_PAYLOAD);
+    }
+}

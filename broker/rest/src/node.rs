@@ -1,0 +1,117 @@
+//! What all HTTP clients of a node share.
+
+use std::collections::HashMap;
+use std::hash::Hash;
+use std::sync::{Arc, Weak};
+
+use ottla_api::BrokerContext;
+use ottla_api::turns::{Asker, Turns};
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::error::{Code, RestError, Result};
+use crate::limits::{CLIENTS_KEPT, RELAYS_MAX, RELAYS_PER_CLIENT_MAX, REQUESTS_MAX, REQUESTS_PER_CLIENT_MAX};
+use crate::metrics::Metrics;
+use crate::producer::Producer;
+use crate::throttle::Throttle;
+
+pub(crate) struct Node {
+    pub(crate) requests: Places,
+    pub(crate) relays: Places,
+    /// For long computing, and for counting the memory of each client.
+    pub(crate) turns: Turns,
+    pub(crate) metrics: Metrics,
+    users: Mutex<HashMap<String, Arc<User>>>,
+}
+
+/// What all requests of a principal share, from whichever address.
+#[derive(Default)]
+pub(crate) struct User {
+    pub(crate) throttle: Throttle,
+    pub(crate) idle_producers: Mutex<Vec<Producer>>,
+}
+
+impl Node {
+    /// The state that belongs to a broker. The port and the console find it here, so a user has the same limits on both.
+    pub(crate) fn of(context: &Arc<BrokerContext>) -> Arc<Self> {
+        static NODES: Mutex<Vec<(Weak<BrokerContext>, Arc<Node>)>> = Mutex::new(Vec::new());
+        let mut nodes = NODES.lock();
+        nodes.retain(|(broker, _)| broker.strong_count() > 0);
+        if let Some((_, node)) = nodes.iter().find(|(broker, _)| broker.as_ptr() == Arc::as_ptr(context)) {
+            return Arc::clone(node);
+        }
+        let node = Arc::new(Self {
+            requests: Places::new(REQUESTS_MAX, REQUESTS_PER_CLIENT_MAX),
+            relays: Places::new(RELAYS_MAX, RELAYS_PER_CLIENT_MAX),
+            turns: Turns::default(),
+            metrics: Metrics::default(),
+            users: Mutex::default(),
+        });
+        nodes.push((Arc::downgrade(context), Arc::clone(&node)));
+        node
+    }
+
+    pub(crate) fn user(&self, principal: String) -> Arc<User> {
+        let mut users = self.users.lock();
+        if users.len() >= CLIENTS_KEPT && !users.contains_key(&principal) {
+            users.retain(|_, user| Arc::strong_count(user) > 1 || user.throttle.is_pausing());
+        }
+        Arc::clone(users.entry(principal).or_default())
+    }
+}
+
+/// A number of places, of which one client can have only some.
+pub(crate) struct Places<Key = Asker> {
+    all: Arc<Semaphore>,
+    per_client: usize,
+    clients: Mutex<HashMap<Key, Arc<Semaphore>>>,
+}
+
+/// A place is free again when this is dropped.
+pub(crate) type Place = [OwnedSemaphorePermit; 2];
+
+impl<Key: Hash + Eq + Clone> Places<Key> {
+    pub(crate) fn new(all: usize, per_client: usize) -> Self {
+        Self { all: Arc::new(Semaphore::new(all)), per_client, clients: Mutex::default() }
+    }
+
+    fn of(&self, client: &Key) -> Arc<Semaphore> {
+        let mut clients = self.clients.lock();
+        if clients.len() >= CLIENTS_KEPT && !clients.contains_key(client) {
+            clients.retain(|_, places| Arc::strong_count(places) > 1);
+        }
+        Arc::clone(clients.entry(client.clone()).or_insert_with(|| Arc::new(Semaphore::new(self.per_client))))
+    }
+
+    /// Takes a place if one is free. `what` names the things that take places, for the error.
+    pub(crate) fn take(&self, client: &Key, what: &str) -> Result<Place> {
+        let full = |who| Code::TOO_MANY.because(format!("this {who} has too many {what}"));
+        let own = self.of(client).try_acquire_owned().map_err(|_| full("client"))?;
+        Ok([own, Arc::clone(&self.all).try_acquire_owned().map_err(|_| full("node"))?])
+    }
+
+    pub(crate) async fn wait(&self, client: &Key) -> Result<Place> {
+        let own = self.of(client).acquire_owned().await.map_err(|_| RestError::stopping())?;
+        Ok([own, Arc::clone(&self.all).acquire_owned().await.map_err(|_| RestError::stopping())?])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_client_cannot_take_all_places_and_only_idle_clients_are_forgotten() {
+        let places = Places::new(2, 1);
+        let first = places.take(&0, "things").unwrap();
+        for client in 1..3 * CLIENTS_KEPT {
+            drop(places.take(&client, "things").unwrap());
+        }
+        assert!(places.clients.lock().len() <= CLIENTS_KEPT);
+        assert_eq!(places.take(&0, "things").unwrap_err().to_string(), "this client has too many things");
+        let _second = places.take(&1, "things").unwrap();
+        assert_eq!(places.take(&2, "things").unwrap_err().to_string(), "this node has too many things");
+        drop(first);
+        assert!(places.take(&2, "things").is_ok());
+    }
+}
