@@ -1,0 +1,145 @@
+//! Protobuf schemas.
+//!
+//! A text (`text`) or a descriptor (`descriptor`) becomes a syntax tree (`syntax`), which is printed as the
+//! canonical text. Linking it with its imports gives `symbols`, on which `compatibility` and `values` work.
+//!
+//! A compiler's library does not fit here. The canonical text keeps what a descriptor forgets: how names and
+//! numbers were spelled, the order of options, which numbers were reserved together. Registries also hold
+//! files that no compiler takes (see `linker`), and all work must stay within `limits` and the budget.
+
+mod built_in;
+mod compatibility;
+mod descriptor;
+mod imports;
+mod limits;
+mod linker;
+mod normal_form;
+mod scalar;
+mod symbols;
+mod syntax;
+#[cfg(test)]
+mod tests;
+mod text;
+mod values;
+mod wire;
+mod without_extensions;
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use self::imports::Imported;
+use self::limits::ElementCount;
+use self::linker::Linked;
+use self::symbols::{SymbolId, Symbols};
+use self::syntax::File;
+use crate::{Budget, Import, SchemaError, framing};
+
+/// The message indexes of the first message of a file, in their short form.
+const FIRST_MESSAGE: u8 = 0;
+
+/// A `.proto` file with all that it imports.
+#[derive(Debug)]
+pub(crate) struct ProtobufSchema {
+    file: File,
+    symbols: Symbols,
+    package: SymbolId,
+    missing_imports: BTreeSet<String>,
+    flaw: Option<String>,
+}
+
+impl ProtobufSchema {
+    /// `source` is the text of a file, or a `FileDescriptorProto` in base64.
+    pub(crate) fn parse(source: &str, imports: &[Import]) -> Result<Self, SchemaError> {
+        let Some(bytes) = descriptor::from_base64(source) else {
+            return Self::link(imports, |count| text::parse(source, count));
+        };
+        // A descriptor has its options by number, and may itself declare them: so it is read twice.
+        let bare = Self::link(imports, |count| descriptor::read(&bytes, None, count))?;
+        let printed =
+            text::print(&descriptor::read(&bytes, Some(&bare.symbols), &mut ElementCount::default())?);
+        drop(bare);
+        // The text is what gets stored, so it is the text that must be valid.
+        Self::link(imports, |count| text::parse(&printed, count))
+    }
+
+    fn link(
+        imports: &[Import],
+        read: impl FnOnce(&mut ElementCount) -> Result<File, SchemaError>,
+    ) -> Result<Self, SchemaError> {
+        let mut count = ElementCount::default();
+        let file = read(&mut count)?;
+        let Imported { mut symbols, missing } = imports::load(&file, imports, &mut count)?;
+        let Linked { package, flaw } = linker::link(&file, false, &mut symbols, &mut count)?;
+        Ok(Self { file, symbols, package, missing_imports: missing, flaw })
+    }
+
+    pub(crate) fn check_new(&self) -> Result<(), SchemaError> {
+        self.flaw.clone().map_or(Ok(()), |flaw| Err(SchemaError::Invalid(flaw)))
+    }
+
+    pub(crate) fn canonical_text(&self) -> String {
+        text::print(&self.file)
+    }
+
+    pub(crate) fn normalized_text(&self) -> String {
+        text::print(&normal_form::of(self))
+    }
+
+    pub(crate) fn formatted(&self, format: &str) -> Option<String> {
+        match format {
+            "serialized" => Some(descriptor::to_base64(self)),
+            "ignore_extensions" => Some(text::print(&without_extensions::of(&self.file))),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn record_name(&self, message_indexes: &[u32]) -> Option<String> {
+        let message =
+            self.message_at(if message_indexes.is_empty() { &[0] } else { message_indexes }).ok()?;
+        Some(self.symbols[message].full_name().into())
+    }
+
+    /// Of all messages at the top of the file, since a record can be any of them.
+    pub(crate) fn field_names(&self) -> Vec<String> {
+        let fields = self.file.top.messages.iter().flat_map(syntax::Message::own_fields);
+        fields.map(|(field, _)| field.name.clone()).collect()
+    }
+
+    pub(crate) fn problems_reading(
+        &self,
+        writer: &Self,
+        budget: &mut Budget,
+    ) -> Result<Vec<String>, SchemaError> {
+        compatibility::problems(self, writer, budget)
+    }
+
+    /// Writes `value` as the first message of the file.
+    pub(crate) fn encode(
+        &self,
+        value: &Value,
+        out: &mut Vec<u8>,
+        budget: &mut Budget,
+    ) -> Result<(), SchemaError> {
+        let payload = values::encode(&self.symbols, self.message_at(&[0])?, value, budget)?;
+        out.push(FIRST_MESSAGE);
+        out.extend(payload);
+        Ok(())
+    }
+
+    pub(crate) fn decode(&self, bytes: &[u8], budget: &mut Budget) -> Result<Value, SchemaError> {
+        let (indexes, payload) = framing::message_indexes(bytes)
+            .ok_or_else(|| SchemaError::Mismatch("the record does not begin with message indexes".into()))?;
+        values::decode(&self.symbols, self.message_at(&indexes)?, payload, budget)
+    }
+
+    fn message_at(&self, indexes: &[u32]) -> Result<SymbolId, SchemaError> {
+        let found = indexes.iter().try_fold((&self.file.top, self.package), |(parent, scope), &index| {
+            let message = parent.messages.get(index as usize)?;
+            Some((message, self.symbols.child(scope, &message.name)?))
+        });
+        let absent =
+            || SchemaError::Mismatch(format!("the schema has no message at the indexes {indexes:?}"));
+        found.map(|(_, id)| id).ok_or_else(absent)
+    }
+}
