@@ -16,10 +16,14 @@ use crate::segment::Segment;
 
 const NAME: &str = "recovery-point-cut";
 
-/// What the note says: all before this offset is on disk. One that cannot be read says nothing of anything.
-pub(crate) fn read(directory: &Path) -> Option<i64> {
-    let text = std::fs::read_to_string(directory.join(NAME)).ok()?;
-    Some(text.trim().parse().unwrap_or(0))
+/// What the note says: all before this offset is on disk. If the note is damaged, nothing counts as on disk.
+pub(crate) fn read(directory: &Path) -> Result<Option<i64>, LogError> {
+    let path = directory.join(NAME);
+    match std::fs::read(&path) {
+        Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).trim().parse().unwrap_or(0))),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(LogError::io("cannot read", &path)(error)),
+    }
 }
 
 /// The note goes.

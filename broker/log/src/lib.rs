@@ -50,6 +50,8 @@ pub mod snapshot;
 mod time_search;
 pub mod transaction_index;
 mod truncate;
+#[cfg(test)]
+mod unreadable_tests;
 
 pub use compaction::{
     Cleanable, CleanedGroup, CompactionError, CompactionPlan, CompactionReport, OffsetMap, compact,

@@ -95,7 +95,7 @@ impl Log {
         let files = finish_all_swaps(directory)?;
         let mut report = LoadReport::default();
         let list = segment_list::read(directory)?;
-        let cut_note = if options.clean_shutdown { None } else { cut_note::read(directory) };
+        let cut_note = if options.clean_shutdown { None } else { cut_note::read(directory)? };
         let recovery_point = cut_note.map_or(options.recovery_point, |note| note.min(options.recovery_point));
         let mut bases = files.bases.clone();
         if let Some(missing) = segment_list::first_missing(&list, &bases, options.log_start_offset) {
@@ -233,12 +233,13 @@ impl Log {
         Ok(())
     }
 
-    /// Builds the indexes of segments that lack a file, or whose time index is empty. A search by time would skip such a segment.
-    fn restore_indexes(&mut self) -> Result<(), LogError> {
+    /// Builds the indexes of segments that lack a file, or whose time index was empty or unreadable when they were opened.
+    /// A search by time would skip such a segment.
+    pub(crate) fn restore_indexes(&mut self) -> Result<(), LogError> {
         let inactive = self.segments.len().saturating_sub(1);
         for (at, segment) in self.segments.iter_mut().enumerate() {
             let is_there = segment.offsets.path().exists() && segment.times.path().exists();
-            let has_times = at == inactive || segment.size() == 0 || segment.times.last().is_some();
+            let has_times = at == inactive || segment.size() == 0 || segment.max_timestamp_offset >= 0;
             if is_there && has_times {
                 continue;
             }
@@ -252,7 +253,7 @@ impl Log {
     }
 
     /// Walks from the active segment's last index entry to its end.
-    fn find_end(&mut self, report: &mut LoadReport) -> Result<(), LogError> {
+    pub(crate) fn find_end(&mut self, report: &mut LoadReport) -> Result<(), LogError> {
         let Some(active) = self.segments.last_mut() else { return Ok(()) };
         active.activate()?;
         let base = active.base_offset();
@@ -264,17 +265,13 @@ impl Log {
         }
         let mut position = active.offsets.last().map_or(0, |entry| u64::from(entry.position));
         let mut end = base;
-        active.first_timestamp = active.header_at(&file, 0).ok().flatten().map(|header| header.max_timestamp);
-        loop {
-            let header = match active.header_at(&file, position) {
-                Ok(Some(header)) if position + header.total_length() as u64 <= active.size() => header,
-                Ok(None) => break,
+        active.first_timestamp = active.complete_header_at(&file, 0)?.map(|header| header.max_timestamp);
+        while position < active.size() {
+            let Some(header) = active.complete_header_at(&file, position)? else {
                 // A copied or damaged directory with a marker of a clean stop: what is not a batch cannot be served.
-                Ok(Some(_)) | Err(_) => {
-                    report.truncated_bytes += active.size() - position;
-                    active.truncate(position, end)?;
-                    break;
-                }
+                report.truncated_bytes += active.size() - position;
+                active.truncate(position, end)?;
+                break;
             };
             if header.max_timestamp > active.max_timestamp && header.record_count > 0 {
                 active.max_timestamp = header.max_timestamp;

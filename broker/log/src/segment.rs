@@ -282,6 +282,22 @@ impl Segment {
             .map_err(|error| LogError::corrupt(&self.path(), position, error.to_string()))
     }
 
+    /// The header at a position, if a complete batch begins there. A read that fails is an error: it says nothing about the bytes.
+    pub(crate) fn complete_header_at(
+        &self,
+        file: &File,
+        position: u64,
+    ) -> Result<Option<BatchHeader>, LogError> {
+        let left = self.size.saturating_sub(position);
+        if left < HEADER_BYTES as u64 {
+            return Ok(None);
+        }
+        match self.header_at(file, position) {
+            Err(error @ LogError::Io { .. }) => Err(error),
+            read => Ok(read.ok().flatten().filter(|header| header.total_length() as u64 <= left)),
+        }
+    }
+
     /// First batch that ends at or after an offset: its header and position.
     pub(crate) fn find(&self, offset: i64) -> Result<Option<(BatchHeader, u64)>, LogError> {
         let file = self.file()?;
@@ -388,13 +404,9 @@ impl Segment {
     pub(crate) fn index_again(&mut self) -> Result<(), LogError> {
         let file = self.file()?;
         let mut position = 0;
-        while let Ok(Some(header)) = self.header_at(&file, position) {
-            let end = position + header.total_length() as u64;
-            if end > self.size {
-                break;
-            }
+        while let Some(header) = self.complete_header_at(&file, position)? {
             self.note(&header, position, INDEX_INTERVAL_BYTES)?;
-            position = end;
+            position += header.total_length() as u64;
         }
         Ok(())
     }
