@@ -395,11 +395,30 @@ impl Partition {
         isolation: Option<Isolation>,
         current_leader_epoch: i32,
     ) -> Result<FoundOffset, ErrorCode> {
+        self.find_offset(query, isolation, current_leader_epoch, false)
+    }
+
+    /// ListOffsets for tools that inspect replicas: a follower answers too, and records count before they are committed.
+    pub fn list_replica_offset(
+        &self,
+        query: OffsetQuery,
+        current_leader_epoch: i32,
+    ) -> Result<FoundOffset, ErrorCode> {
+        self.find_offset(query, None, current_leader_epoch, true)
+    }
+
+    fn find_offset(
+        &self,
+        query: OffsetQuery,
+        isolation: Option<Isolation>,
+        current_leader_epoch: i32,
+        allow_follower: bool,
+    ) -> Result<FoundOffset, ErrorCode> {
         let mut from = 0;
         loop {
             let (timed, reach) = {
                 let state = self.lock();
-                self.check_reader(&state, current_leader_epoch, false)?;
+                self.check_reader(&state, current_leader_epoch, allow_follower)?;
                 let log = state.log.as_ref().ok_or(ErrorCode::KafkaStorageError)?;
                 let reach = self.reach(&state, log, isolation);
                 let time = match query {
@@ -429,7 +448,7 @@ impl Partition {
             // Reading a batch can take long, so the partition is not locked meanwhile.
             let found = batch.first_record().map_err(|error| {
                 // If this broker has lost its leadership meanwhile, it may have cut the file.
-                let role = self.check_reader(&self.lock(), current_leader_epoch, false);
+                let role = self.check_reader(&self.lock(), current_leader_epoch, allow_follower);
                 role.err().unwrap_or(error.code())
             })?;
             match found {

@@ -95,6 +95,18 @@ fn what_a_crash_left_unsynced_is_synced_and_counts() {
     assert!(partition.must_sync() && partition.sync() && !partition.must_sync());
 }
 
+#[test]
+fn a_follower_tells_its_log_end_only_to_tools_that_inspect_replicas() {
+    let directory = tempfile::tempdir().unwrap();
+    let manager = start(directory.path(), &[]);
+    led(&manager, &[1], 1, 5).append_as_leader(batch(), 1, Clock::wall_ms()).unwrap();
+    let follower = led(&manager, &[2], 2, 6);
+    let latest = crate::OffsetQuery::Latest;
+    assert_eq!(follower.list_replica_offset(latest, -1).unwrap().offset, 1);
+    assert!(follower.list_replica_offset(latest, 5).is_err());
+    assert!(follower.list_offset(latest, None, -1).is_err());
+}
+
 /// A replaced disk, and one that lost its last writes: the controllers must know before they let this replica lead.
 #[test]
 fn a_replica_reports_that_its_log_lacks_records() {

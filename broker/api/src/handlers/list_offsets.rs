@@ -30,6 +30,9 @@ const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
+/// The replica ID with which a tool asks any replica about its own log.
+const DEBUGGING_REPLICA_ID: i32 = -2;
+
 /// From this version on a client knows `OFFSET_NOT_AVAILABLE`.
 const NOT_AVAILABLE_FROM: i16 = 5;
 
@@ -47,6 +50,7 @@ pub(super) fn handle(
         access: dispatcher.context.access(&call),
         version: call.version,
         isolation: is_consumer.then_some(isolation),
+        is_debugging: request.replica_id == DEBUGGING_REPLICA_ID,
     };
     let searches = |timestamp| timestamp >= 0 || timestamp == MAX_TIMESTAMP;
     if !request.topics.iter().flat_map(|topic| &topic.partitions).any(|asked| searches(asked.timestamp)) {
@@ -112,6 +116,7 @@ struct Asking {
     version: i16,
     /// `None`: a follower.
     isolation: Option<Isolation>,
+    is_debugging: bool,
 }
 
 /// By topic, the partitions that the request names more than once.
@@ -130,7 +135,7 @@ fn repeated(topics: &[Asked]) -> HashMap<Text, HashSet<i32>> {
 }
 
 fn list(asking: &Asking, repeated: Option<&HashSet<i32>>, topic: &Asked, between: &mut dyn FnMut()) -> Topic {
-    let Asking { context, access, version, isolation } = asking;
+    let Asking { context, access, version, isolation, is_debugging } = asking;
     let (version, isolation) = (*version, *isolation);
     let replicas = access
         .topic(Operation::Describe, &topic.name)
@@ -148,8 +153,13 @@ fn list(asking: &Asking, repeated: Option<&HashSet<i32>>, topic: &Asked, between
                     .map_err(|code| *code)
                     .and_then(|topic| topic.partition(asked.partition_index))
                     .and_then(|partition| {
-                        let list =
-                            |query| partition.list_offset(query, isolation, asked.current_leader_epoch);
+                        let list = |query| {
+                            if *is_debugging {
+                                partition.list_replica_offset(query, asked.current_leader_epoch)
+                            } else {
+                                partition.list_offset(query, isolation, asked.current_leader_epoch)
+                            }
+                        };
                         match query(asked.timestamp, version)? {
                             Some(query) => list(query),
                             // Of nothing, too, the leader tells.
