@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
+use ottla_metadata::features::SHARE_VERSION;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{
     AlterShareGroupOffsetsRequest, ConsumerGroupDescribeRequest, DeleteGroupsRequest,
@@ -43,6 +44,9 @@ const GROUP_CONFIGS: i8 = 32;
 
 /// The type of share groups.
 const SHARE: &str = "share";
+
+/// Below this level of `share.version`, brokers ignore a group's dead-letter topic.
+const DEAD_LETTERS_FROM: i16 = 2;
 
 /// A committed offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -200,6 +204,9 @@ impl<'a> Coordinator<'a> {
 
     /// Where the records go that a share group gives up; `None`: nowhere, or the caller may not know.
     pub(crate) async fn dead_letter_topic(&mut self) -> Result<Option<String>, ClientError> {
+        if self.cluster.feature(SHARE_VERSION).await? < DEAD_LETTERS_FROM {
+            return Ok(None);
+        }
         let request = DescribeConfigsRequest {
             resources: vec![describe_configs_request::Resource {
                 resource_type: GROUP_CONFIGS,

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use ottla_tests::{Cluster, Connection, eventually};
+use ottla_tests::{Cluster, Connection, curl, eventually};
 use ottla_wire::messages::alter_share_group_offsets_request as alter;
 use ottla_wire::messages::describe_share_group_offsets_request as describe;
 use ottla_wire::messages::{
     AlterShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest, FindCoordinatorRequest,
-    ShareAcknowledgeRequest, ShareFetchRequest, ShareFetchResponse, ShareGroupHeartbeatRequest,
-    share_acknowledge_request, share_fetch_request,
+    ShareAcknowledgeRequest, ShareFetchRequest, ShareFetchResponse, ShareGroupDescribeRequest,
+    ShareGroupHeartbeatRequest, share_acknowledge_request, share_fetch_request,
 };
 use uuid::Uuid;
 
@@ -332,6 +332,83 @@ fn dead_letters_are_written_though_their_leader_dies_before() {
     .unwrap();
     let described = cluster.ottla(&["group", "describe", group, "--output", "json"]).unwrap().json().unwrap();
     assert_eq!(described["groups"][0]["dead_letter_topic"], "dlq.made");
+}
+
+/// A single node with the topic `work`, and the group `g`, whose member `a` has acquired the first records.
+fn alone() -> Result<(Cluster, Member)> {
+    let settings = [
+        ("share.coordinator.state.topic.num.partitions", "1"),
+        ("share.coordinator.state.topic.replication.factor", "1"),
+        ("share.coordinator.state.topic.min.isr", "1"),
+        ("group.share.record.lock.duration.ms", "60000"),
+        ("errors.deadletterqueue.auto.create.topics.enable", "true"),
+        ("log.message.timestamp.type", "LogAppendTime"),
+        ("num.partitions", "2"),
+    ];
+    let mut cluster = Cluster::start(1, &settings)?;
+    cluster.create_topic("work", 1, 1, &[])?;
+    cluster.ottla(&["config", "set", "--group", "g", "share.auto.offset.reset=earliest"])?.ok()?;
+    cluster.ottla_with_input(&["produce", "work", "-"], b"0\n1\n2\n")?.ok()?;
+    let id = join(&mut cluster, "g", "a", "work")?;
+    let mut member = Member::at_leader(&mut cluster, "g", "a", ("work", id))?;
+    eventually(PATIENCE, "records are given", || Ok(member.acquire()?.into_iter().find(|part| part.1 == 2)))?;
+    Ok((cluster, member))
+}
+
+#[test]
+fn dead_letters_need_the_feature_and_a_valid_topic_and_the_member_sees_no_difference() {
+    let (cluster, mut member) = alone().unwrap();
+    let ottla = |line: &str| cluster.ottla(&line.split(' ').collect::<Vec<_>>()).unwrap().ok().unwrap();
+    let get = |path: &str| curl(&format!("http://{}{path}", cluster.nodes[0].http()), &[]).unwrap();
+    let described = || ottla("group describe g -o json").json().unwrap()["groups"][0].take();
+    let mut reject = |offset: i64, topic: Option<&str>| {
+        eventually(PATIENCE, "the command and the console show where dead letters go", || {
+            let shown = [described(), serde_json::from_str(&get("/api/v1/groups/g").body)?];
+            Ok(shown.iter().all(|group| group["dead_letter_topic"].as_str() == topic).then_some(()))
+        })
+        .unwrap();
+        assert_eq!(member.say(offset, offset, REJECT).unwrap(), 0);
+        eventually(PATIENCE, "the record is archived", || {
+            Ok((described()["partitions"][0]["offset"] == offset + 1).then_some(()))
+        })
+        .unwrap();
+    };
+    ottla("config set --group g errors.deadletterqueue.topic.name=no-prefix");
+    reject(0, Some("no-prefix"));
+    assert!(cluster.logs().contains("the records are archived without them"));
+    ottla("config set --group g errors.deadletterqueue.topic.name=dlq.made");
+    ottla("feature downgrade share.version 1");
+    reject(1, None);
+    ottla("feature upgrade share.version 2");
+    reject(2, Some("dlq.made"));
+
+    assert_eq!(letters(&cluster, "dlq.made").unwrap().into_keys().collect::<Vec<_>>(), [2]);
+    assert!(cluster.leader("dlq.made", 1).is_ok(), "the topic has the default number of partitions");
+    let made = ottla("topic describe dlq.made").stdout;
+    assert!(made.contains("errors.deadletterqueue.group.enable") && made.contains("CreateTime"), "{made}");
+    let page = get("/metrics").body;
+    for sample in [
+        "ottla_share_dead_letters_total 1",
+        "ottla_share_lost_dead_letters_total 1",
+        r#"ottla_groups{type="share",state="Stable"} 1"#,
+    ] {
+        assert!(page.lines().any(|line| line == sample), "{sample} is missing: {page}");
+    }
+}
+
+#[test]
+fn an_empty_share_group_needs_no_assignment() {
+    let (_cluster, Member { mut connection, .. }) = alone().unwrap();
+    let leave = ShareGroupHeartbeatRequest {
+        group_id: "g".into(),
+        member_id: "a".into(),
+        member_epoch: -1,
+        ..Default::default()
+    };
+    assert_eq!(connection.call(1, &leave).unwrap().error_code, 0);
+    let describe = ShareGroupDescribeRequest { group_ids: vec!["g".into()], ..Default::default() };
+    let group = connection.call(1, &describe).unwrap().groups.remove(0);
+    assert_eq!((&*group.group_state, group.assignment_epoch), ("Empty", group.group_epoch));
 }
 
 /// As with Kafka, an administrator can choose where a group starts before anyone joins it.
