@@ -59,6 +59,22 @@ def test_a_share_group_reads_all_and_is_shown_reset_and_deleted(one, work):
     assert group not in tool(one, GROUPS, "--list").split()
 
 
+def test_offsets_are_reset_to_a_number_exported_and_read_from_a_file(one, work, tmp_path):
+    topic, group = work
+    consume(one, topic, group, COUNT)
+
+    def reset(*arguments):
+        return tool(one, GROUPS, "--reset-offsets", "--group", group, *arguments)
+
+    reset("--topic", topic, "--to-offset", 7, "--execute")
+    saved = tmp_path / "offsets.csv"
+    saved.write_text(reset("--topic", topic, "--to-current", "--dry-run", "--export").strip() + "\n")
+    reset("--topic", topic, "--to-offset", 20, "--execute")
+    assert places(one, group) == [("0", "20", str(COUNT - 20))]
+    reset("--from-file", saved, "--execute")
+    assert places(one, group) == [("0", "7", str(COUNT - 7))]
+
+
 def test_released_records_are_read_again_until_they_were_delivered_five_times(one, work):
     topic, group = work
     read = consume(one, topic, group, 5 * COUNT, "--release")

@@ -4,7 +4,9 @@ import re
 import time
 import uuid
 
-from clients import java
+import pytest
+
+from clients import ClientError, java
 from programs import Program, eventually
 from test_streams import COUNT_SECONDS_MAX, IN_MEMORY, Counts, Feeder, expected, lines, producer, restarted
 
@@ -72,6 +74,8 @@ def test_streams_group_counts_words_and_the_tools_tell_of_it(one, tmp_path):
         assert [group, "Streams", "streams"] in [line.split() for line in listed.splitlines()]
         members = rows(one, group, "--members")
         assert len(members) == 1, members
+        with pytest.raises(ClientError, match="No topology description is stored"):
+            groups(one, "--describe", "--group", group, "--topology")
         offsets = {(row[1], row[2]) for row in rows(one, group)}
         assert {(topics[0], str(number)) for number in range(3)} <= offsets
         made = one.admin().list_topics(timeout=20).topics

@@ -107,3 +107,11 @@ def test_broker_api_versions_lists_what_clients_need(three):
         line = re.search(rf"^\s+{re.escape(api)}: (.*)$", printed, re.MULTILINE)
         assert line, f"{api} is not served:\n{printed}"
         assert "UNSUPPORTED" not in line[1], f"{api}: {line[1]}"
+
+
+def test_kafka_cluster_lists_api_versions_and_refuses_an_unknown_controller(one):
+    printed = java.tool("ClusterTool", "api-versions", "--bootstrap-server", one.bootstrap)
+    for api in ["ApiVersions(18): 0 to 5", "TxnOffsetCommit(28): 0 to 6", "UnregisterController(94): 0"]:
+        assert api in printed, printed
+    with pytest.raises(ClientError, match="not (currently )?registered"):
+        java.tool("ClusterTool", "unregister-controller", "--bootstrap-server", one.bootstrap, "--id", 9)

@@ -94,6 +94,28 @@ fn tombstones_stay_for_their_time_and_then_go() {
     }
 }
 
+/// Consumers need it to get past the removed records, and recovery to see how far the new segment reaches.
+#[test]
+fn an_emptied_batch_stays_only_while_it_is_the_last_of_its_segment() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut log = create(directory.path(), LogConfig { delete_retention_ms: 1_000, ..config() });
+    let append = |log: &mut Log, key: u8, value: Option<Vec<u8>>| {
+        log.append_as_leader(&mut keyed(&[(vec![key], value)], 5, Codec::None), 0, 5).unwrap();
+        log.roll().unwrap();
+        log.update_high_watermark(log.end_offset());
+    };
+    let compacted = |log: &mut Log, now_ms| {
+        compact_all(log, None, now_ms, 1 << 20);
+        headers(log).iter().map(|batch| (batch.base_offset, batch.record_count)).collect::<Vec<_>>()
+    };
+    append(&mut log, b'a', None);
+    append(&mut log, b'b', None);
+    assert_eq!(compacted(&mut log, 100), [(0, 1), (1, 1)]);
+    assert_eq!(compacted(&mut log, 2_000), [(1, 0)]);
+    append(&mut log, b'c', Some(vec![1]));
+    assert_eq!(compacted(&mut log, 3_000), [(2, 1)]);
+}
+
 #[test]
 fn aborted_records_go_markers_stay_for_their_time_and_each_producers_last_batch_stays() {
     let directory = tempfile::tempdir().unwrap();

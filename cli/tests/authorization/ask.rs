@@ -34,7 +34,8 @@ pub(crate) fn marker(right: &Right) -> &'static str {
 /// Whether there is a request for it here: groups of other kinds and members of the quorum have tests of their own.
 pub(crate) fn has_request(api: ApiKey) -> bool {
     let name = api.name();
-    !["Share", "Streams", "Raft"].iter().any(|part| name.contains(part))
+    api == ApiKey::StreamsGroupTopologyDescriptionUpdate
+        || !["Share", "Streams", "Raft"].iter().any(|part| name.contains(part))
 }
 
 /// Makes what requests are about.
@@ -166,6 +167,10 @@ pub(crate) fn ask(client: &mut Client, right: &Right) -> Result<String> {
         }
         ApiKey::DescribeGroups => {
             client.show(4, &DescribeGroupsRequest { groups: vec![GROUP.into()], ..Default::default() })
+        }
+        ApiKey::StreamsGroupTopologyDescriptionUpdate => {
+            let group_id = NO_GROUP.into();
+            client.show(0, &StreamsGroupTopologyDescriptionUpdateRequest { group_id, ..Default::default() })
         }
         ApiKey::ListGroups => client.show(4, &ListGroupsRequest::default()),
         ApiKey::DescribeProducers => {

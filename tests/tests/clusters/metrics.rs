@@ -127,7 +127,10 @@ fn traffic_and_replicas_are_counted_where_they_are() {
         ("ottla_start_seconds", 0.001),
         ("ottla_disk_written_bytes_total", 1.0),
         ("ottla_io_read_bytes_total", 1.0),
+        ("ottla_io_written_bytes_total", 1.0),
+        ("ottla_io_reads_total", 1.0),
         ("ottla_io_writes_total", 1.0),
+        ("ottla_disk_cancelled_written_bytes_total", 0.0),
         ("ottla_controller_raft_committed_index", 1.0),
         ("ottla_partition_last_stable_offset{topic=\"t\",partition=\"0\"}", 3.0),
     ] {

@@ -14,6 +14,7 @@ use ottla_wire::messages::{
 const PATIENCE: Duration = Duration::from_secs(30);
 const VERSION: i16 = 1;
 const UNSUPPORTED_VERSION: i16 = 35;
+const INVALID_REQUEST: i16 = 42;
 const FENCED_INSTANCE_ID: i16 = 82;
 const MISSING_CLIENT_TAGS: i8 = 6;
 
@@ -127,4 +128,48 @@ fn a_static_member_comes_back_to_its_tasks_and_is_described() {
     let update =
         StreamsGroupTopologyDescriptionUpdateRequest { group_id: "counters".into(), ..Default::default() };
     assert_eq!(back.connection.call(0, &update).unwrap().error_code, UNSUPPORTED_VERSION);
+}
+
+#[test]
+fn both_versions_take_offsets_and_warm_up_tasks_and_an_empty_group_needs_no_assignment() {
+    let mut cluster = Cluster::start(1, &[("group.streams.initial.rebalance.delay.ms", "0")]).unwrap();
+    cluster.create_topic("words", 2, 1, &[]).unwrap();
+    let own = [
+        "streams.acceptable.recovery.lag=5000000000",
+        "streams.rack.aware.assignment.tags=zone",
+        "streams.num.warmup.replicas=5",
+    ];
+    cluster.ottla(&[&["config", "set", "--group", "counters"], &own[..]].concat()).unwrap().ok().unwrap();
+    let mut one = Member::new(&mut cluster, "a").unwrap();
+    eventually(PATIENCE, "the member has its tasks and the group's setting", || {
+        let told = one.beat(&one.joining())?;
+        Ok((one.tasks == [0, 1] && told.acceptable_recovery_lag == 5_000_000_000).then_some(()))
+    })
+    .unwrap();
+    for (version, offset) in [(0, 7), (1, 8)] {
+        let reached = request::TaskOffset { subtopology_id: "0".into(), partition: 0, offset };
+        let end = request::TaskEndOffset { subtopology_id: "0".into(), partition: 0, offset: offset + 10 };
+        let report = |reached_count, end_count| StreamsGroupHeartbeatRequest {
+            member_epoch: one.epoch,
+            topology: None,
+            warmup_tasks: Some(vec![request::WarmupTask { subtopology_id: "0".into(), partitions: vec![0] }]),
+            task_offsets: Some(vec![reached.clone(); reached_count]),
+            task_end_offsets: Some(vec![end.clone(); end_count]),
+            ..one.joining()
+        };
+        let (valid, doubled) = (report(1, 1), [report(2, 1), report(1, 2)]);
+        let told = one.connection.call(version, &valid).unwrap();
+        assert_eq!((told.error_code, told.warmup_tasks), (0, Some(Vec::new())));
+        let lacks_tags = told.status.unwrap().iter().any(|status| status.status_code == MISSING_CLIENT_TAGS);
+        assert_eq!(lacks_tags, version == 1);
+        for request in doubled {
+            assert_eq!(one.connection.call(version, &request).unwrap().error_code, INVALID_REQUEST);
+        }
+        let member = one.described(false).unwrap().members.remove(0);
+        assert_eq!((member.task_offsets[0].offset, member.task_end_offsets[0].offset), (offset, offset + 10));
+    }
+    let epoch = one.described(false).unwrap().group_epoch;
+    one.beat(&StreamsGroupHeartbeatRequest { member_epoch: -1, ..one.request() }).unwrap();
+    let empty = one.described(false).unwrap();
+    assert_eq!((empty.members.len(), empty.group_epoch, empty.assignment_epoch), (0, epoch + 1, epoch + 1));
 }

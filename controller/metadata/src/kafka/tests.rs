@@ -240,7 +240,7 @@ fn what_is_not_known_is_named_and_ends_the_reading() {
     assert_eq!(refusal(empty(2, 7)), KafkaRecordError::Unknown { kind: 2, version: 7 });
     assert!(refusal(Bytes::from_static(&[2, 2, 0])).is_newer());
     // Records about nodes that register again are skipped in every version.
-    assert!(read(&[empty(0, 99), empty(20, 0)]).is_ok());
+    assert!(read(&[empty(0, 99), empty(20, 0), empty(29, 0)]).is_ok());
     assert!(!refusal(Bytes::from_static(&[1, 2, 0, 9])).is_newer(), "cut");
     assert!(!refusal(partition(5, &[1], 0)).is_newer(), "of no topic");
 }
@@ -316,6 +316,24 @@ fn a_snapshot_and_the_log_behind_it_make_one_state() {
     let log = reader.finish();
     let names: Vec<_> = log.metadata.topics().values().map(|topic| topic.name.as_str()).collect();
     assert_eq!((names, log.voters), (vec!["a", "b", "f"], Some([1, 2].into())));
+}
+
+/// Since Kafka 4.4, formatting writes a snapshot at offset 0. The first leader then repeats its records in the log.
+#[test]
+fn the_snapshot_of_a_formatted_directory_hides_no_record_of_the_log() {
+    let level = |name: &str, feature_level| value(&FeatureLevelRecord { name: name.into(), feature_level });
+    let first = [level("metadata.version", 33), level("share.version", 2)];
+    let mut reader = KafkaLogReader::default();
+    for batch in snapshot(&first) {
+        reader.snapshot_batch(&batch).unwrap();
+    }
+    reader.end_snapshot(0).unwrap();
+    for batch in [control(0, 2, leader_change(&[1])), data(1, &first), data(3, &[topic(1, "a")])] {
+        reader.log_batch(&batch).unwrap();
+    }
+    let log = reader.finish();
+    assert_eq!((log.metadata.topics().len(), log.voters), (1, Some([1].into())));
+    assert_eq!(log.metadata.image.feature_level("share.version"), 2);
 }
 
 fn leader_change(voters: &[i32]) -> Bytes {

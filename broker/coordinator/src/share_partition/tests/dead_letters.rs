@@ -26,6 +26,7 @@ fn a_rejected_record_is_archived_after_its_dead_letter() {
     assert_eq!(partition.dead_letters(), [], "not before the share coordinator has it");
     let write = save(&mut partition);
     assert_eq!(write.batches[0], batch(0, 1, RecordState::Archiving, 1));
+    assert_eq!((RecordState::Archiving as i8, RecordState::Archived as i8), (3, 4), "as Kafka stores them");
     let expected = letters(0, 1, 1, Cause::Rejected);
     assert_eq!(partition.dead_letters(), [expected]);
     assert_eq!((partition.start_offset(), partition.next_fetch_offset(), partition.archiving()), (0, 4, 2));
@@ -172,6 +173,11 @@ fn copies_come_in_batches_that_fit_the_topic() {
         let lengths =
             read(&bytes).iter().map(|record| record.value.as_ref().map(Bytes::len)).collect::<Vec<_>>();
         assert!(bytes.len() <= 1_100, "{}", bytes.len());
+        assert_eq!(Batch::parse(&bytes).unwrap().header.attributes, 0, "it is not compressed");
+        for letter in read(&bytes) {
+            assert_eq!(letter.key.is_some(), letter.value.is_some());
+            assert!(headers(&letter).iter().all(|(name, _)| name.starts_with("__dlq.errors.")));
+        }
         batches.push(lengths);
         let next = filled.last().unwrap().last + 1;
         left = left
