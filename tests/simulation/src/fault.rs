@@ -69,6 +69,13 @@ pub enum Fault {
     NoFencing,
     /// A record with a sequence of a transaction that is over is taken for a repetition.
     TakesForRepetition,
+    /// The metadata has no `min.insync.replicas`, so each node uses the value in its own file.
+    MinimumOfOwnFile,
+    /// With `flush.messages=1`, a leader does not sync the records that it recovered after a crash.
+    NoSyncAfterRecovery,
+    /// Machines that lost power may be back before the replica that kept everything. This turns off no rule of the product, but a
+    /// condition in `docs/guarantees.md`.
+    CompleteReplicaIsLate,
 }
 
 impl Fault {
@@ -88,7 +95,10 @@ impl Fault {
         Self::UncleanElection,
     ];
     /// Of disks that lose things.
-    pub const OF_DISKS: [Self; 1] = [Self::BelievesReturned];
+    pub const OF_DISKS: [Self; 3] =
+        [Self::BelievesReturned, Self::CompleteReplicaIsLate, Self::NoSyncAfterRecovery];
+    /// Of properties files that differ.
+    pub const OF_PROPERTIES: [Self; 1] = [Self::MinimumOfOwnFile];
     /// Of transactions.
     pub const OF_TRANSACTIONS: [Self; 8] = [
         Self::NoVerification,
@@ -117,7 +127,7 @@ impl Fault {
     /// All of them.
     pub fn all() -> impl Iterator<Item = Self> {
         let others = Self::OF_TRANSACTIONS.into_iter().chain(Self::OF_GROUPS).chain(Self::OF_ADMINISTRATORS);
-        Self::ALL.into_iter().chain(Self::OF_DISKS).chain(others)
+        Self::ALL.into_iter().chain(Self::OF_DISKS).chain(Self::OF_PROPERTIES).chain(others)
     }
 
     /// The fault of this name.

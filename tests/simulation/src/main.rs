@@ -13,8 +13,8 @@ const USAGE: &str = "usage: ottla-simulation [--fault NAME] ...
   --seeds COUNT [--from N] [--family NAME]  simulated clusters with faults, one a seed; without a name of all families
   --seed N [--family NAME] [--trace] [--history]  one of them again; with what happens, or with its history as lines of JSON
   --faults                  which rule that is switched off is noticed how fast
-families: plain, transactions, disks, groups, administrators, copies, reuse, and the ambushes deposed, overslept, relapse, echo,
-  wiped, latefetch, latemarker, handover, farewell";
+families: plain, transactions, disks, groups, administrators, copies, reuse, outages, clients, properties, recovery,
+  and the ambushes deposed, overslept, relapse, echo, wiped, latefetch, latemarker, handover, farewell";
 
 struct Arguments(Vec<String>);
 

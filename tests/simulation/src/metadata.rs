@@ -69,8 +69,7 @@ pub struct Proposal {
 impl Controller {
     /// Decides with these properties of the controller.
     pub fn new(min_insync_replicas: usize, unclean: bool) -> Self {
-        let mut properties = BTreeMap::new();
-        properties.insert("min.insync.replicas".to_owned(), min_insync_replicas.to_string());
+        let mut properties = file_with(min_insync_replicas);
         properties.insert("unclean.leader.election.enable".to_owned(), unclean.to_string());
         Self { properties, shows_logs: false }
     }
@@ -78,6 +77,17 @@ impl Controller {
     /// Nobody leads because it was complete once: logs are compared.
     pub fn comparing_logs(self) -> Self {
         Self { shows_logs: true, ..self }
+    }
+
+    /// The same controller with another `min.insync.replicas` in its file.
+    pub fn with_minimum(mut self, min_insync_replicas: usize) -> Self {
+        self.properties.extend(file_with(min_insync_replicas));
+        self
+    }
+
+    /// Makes the values in this controller's file those of the cluster.
+    pub fn begin_properties(&self, image: &MetadataImage) -> Vec<MetadataRecord> {
+        decide::begin_properties(self.situation(image))
     }
 
     fn situation<'a>(&'a self, image: &'a MetadataImage) -> Situation<'a> {
@@ -277,6 +287,16 @@ fn answer_of(altered: &proto::AlteredPartition) -> IsrAnswer {
         ) => IsrAnswer::Outdated(state),
         _ => IsrAnswer::Unknown,
     }
+}
+
+fn file_with(min_insync_replicas: usize) -> BTreeMap<String, String> {
+    BTreeMap::from([("min.insync.replicas".to_owned(), min_insync_replicas.to_string())])
+}
+
+/// The `min.insync.replicas` that a node uses if its properties file has this value.
+pub fn minimum(image: &MetadataImage, in_file: usize) -> usize {
+    let minimum = ottla_metadata::config::min_insync_replicas(image, &file_with(in_file), TOPIC);
+    usize::try_from(minimum).unwrap_or(1)
 }
 
 fn record(record: Record) -> MetadataRecord {

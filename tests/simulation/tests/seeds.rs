@@ -21,6 +21,8 @@ const SEEDS_OF_ADMINISTRATORS: u64 = 30;
 const SEEDS_OF_COPIES: u64 = 30;
 /// Those with producers that use sequences again.
 const SEEDS_OF_REUSE: u64 = 20;
+/// Those of each family that is about a single fault.
+const SEEDS_OF_ONE_FAULT: u64 = 6;
 /// Those of each ambush.
 const SEEDS_OF_AMBUSHES: u64 = 3;
 
@@ -55,6 +57,52 @@ fn disks_that_lose_things_cost_no_record() {
         troubles += outcome.troubles;
     }
     assert!(acknowledged > 100 * SEEDS_OF_DISKS && troubles > 2 * SEEDS_OF_DISKS);
+}
+
+/// Runs the seeds of a family, and adds up how often its fault had an effect.
+fn total(family: Family, count: fn(&Outcome) -> u64) -> u64 {
+    let outcomes: Vec<Outcome> = (0..SEEDS_OF_ONE_FAULT).map(|seed| run(family, seed)).collect();
+    assert!(outcomes.iter().map(|outcome| outcome.acknowledged).sum::<u64>() > 100 * SEEDS_OF_ONE_FAULT);
+    let total = outcomes.iter().map(count).sum();
+    println!("{}: {total}", family.name());
+    total
+}
+
+/// Two of three replicas lose committed records that they had not synced. The third is there when they return.
+#[test]
+fn two_machines_that_lose_power_at_once_cost_no_record() {
+    let count = total(Family::Outages, |outcome| outcome.double_losses);
+    assert!(count >= SEEDS_OF_ONE_FAULT / 2, "{count}");
+}
+
+/// A limit that `docs/guarantees.md` names: all three brokers end, the complete one leaves the ISR first and returns last, and the
+/// controller does not wait for it.
+#[test]
+fn records_are_lost_if_the_only_complete_replica_is_back_too_late() {
+    let late = cluster::run(Family::Outages, 77, Fault::CompleteReplicaIsLate, false);
+    assert!(late.problem.is_some_and(|problem| problem.starts_with("I42")));
+    assert!(run(Family::Outages, 77).double_losses > 0);
+}
+
+/// The cuts hit producers, consumers, transactions and offset commits.
+#[test]
+fn clients_that_reach_only_some_brokers_lose_nothing() {
+    let count = total(Family::Clients, |outcome| outcome.client_messages_cut);
+    assert!(count >= 20 * SEEDS_OF_ONE_FAULT, "{count}");
+}
+
+/// Brokers and controllers have `min.insync.replicas` 1, 2 or 3 in their files.
+#[test]
+fn properties_files_that_differ_cost_no_record() {
+    let count = total(Family::Properties, |outcome| outcome.overruled_files);
+    assert!(count >= 2 * SEEDS_OF_ONE_FAULT, "{count}");
+}
+
+/// With `flush.messages=1`, the high watermark only covers records that are known to be synced.
+#[test]
+fn recovered_records_become_readable_without_another_write() {
+    let count = total(Family::Recovery, |outcome| outcome.recovered_unsynced);
+    assert!(count >= 10 * SEEDS_OF_ONE_FAULT, "{count}");
 }
 
 /// Without the comparison of logs some seed of them loses records.
@@ -214,6 +262,8 @@ fn rules_of_few_moments_are_missed_too() {
         (Fault::ReadsUnstable, Family::Transactions, 0),
         (Fault::DecidesAlone, Family::Transactions, 2),
         (Fault::AnswersWithoutLease, Family::Groups, 46),
+        (Fault::MinimumOfOwnFile, Family::Properties, 0),
+        (Fault::NoSyncAfterRecovery, Family::Recovery, 0),
         (Fault::NoFencing, Family::Copies, 2),
         (Fault::TakesForRepetition, Family::Reuse, 0),
         (Fault::NoHandover, Family::Ambush(Ambush::Handover), 0),

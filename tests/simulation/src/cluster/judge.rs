@@ -152,6 +152,8 @@ impl Cluster {
             .filter_map(|index| metadata::partition(self.quorum.latest(), index))
             .map(|partition| i64::from(partition.leader_epoch.0))
             .sum();
+        let files = self.nodes().into_iter().map(|node| self.plan.minimum_in_file(node));
+        let overruled = files.filter(|in_file| metadata::minimum(self.quorum.latest(), *in_file) != *in_file);
         Outcome {
             seed: self.plan.seed,
             problem,
@@ -167,6 +169,10 @@ impl Cluster {
             elections: self.quorum.elections,
             truncations: self.brokers.iter().map(|broker| broker.truncations).sum(),
             lost: self.network.lost,
+            double_losses: self.double_losses,
+            client_messages_cut: self.network.client_messages_cut,
+            overruled_files: overruled.count() as u64,
+            recovered_unsynced: self.recovered_unsynced.unwrap_or(0),
             leader_changes,
             simulated_ms: self.now_us / 1_000,
             history,

@@ -20,19 +20,18 @@ pub mod places;
 pub mod plan;
 pub mod quorum;
 pub mod random;
+mod setup;
 pub mod transactor;
 mod trouble;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
-use ottla_coordinator::transaction::TransactionVersion;
-use ottla_replica::MachineOptions;
 use ottla_verify::Report;
 
 use self::administrators::Administrators;
 use self::ambush::AmbushState;
-use self::broker::{Broker, Outbox, Settings, Timer};
+use self::broker::{Broker, Outbox, Timer};
 use self::client::{ClientOutbox, ClientTimer, Clients};
 use self::message::Message;
 use self::network::{CLIENTS, CONTROLLERS, Network, Node};
@@ -44,7 +43,6 @@ use self::random::Random;
 use self::transactor::{TransactorOutbox, TransactorTimer, Transactors};
 use self::trouble::Cure;
 use crate::fault::Fault;
-use crate::metadata::Controller;
 
 /// Between two looks of controllers at their leases and at each other.
 const QUORUM_TICK_US: u64 = 50_000;
@@ -101,6 +99,14 @@ pub struct Outcome {
     pub ambushes: u64,
     /// Replicas of topics that administrators have made.
     pub replicas: u64,
+    /// How often two replicas of a partition lost committed records at once.
+    pub double_losses: u64,
+    /// Messages that were lost because a client reached only some brokers.
+    pub client_messages_cut: u64,
+    /// Nodes that use another `min.insync.replicas` than the one in their file.
+    pub overruled_files: u64,
+    /// Records that did not count as synced after the crash that followed the last write.
+    pub recovered_unsynced: u64,
     /// The command that runs it again.
     pub replay: String,
     /// What clients asked and learnt.
@@ -139,8 +145,13 @@ pub struct Cluster {
     ambush: Option<AmbushState>,
     connections: BTreeMap<u64, Connection>,
     is_wounded: bool,
+    /// Brokers that lost power together and start after the others, until the cluster is repaired.
+    starting_last: Vec<i32>,
     is_mended: bool,
     troubles: u64,
+    double_losses: u64,
+    /// `None` until the crash after the last write.
+    recovered_unsynced: Option<u64>,
     /// By partition: writer and number of what has been below a high watermark.
     committed: Vec<Vec<(u32, u64)>>,
     /// By broker and partition: up to where that was compared in this process.
@@ -156,33 +167,14 @@ fn at(broker: i32) -> usize {
 impl Cluster {
     /// The cluster of a plan, about to start.
     pub fn new(plan: Plan, fault: Fault, trace: bool) -> Self {
-        let mut controller = Controller::new(plan.min_insync_replicas, fault == Fault::UncleanElection);
-        if plan.failing_disks && fault != Fault::BelievesReturned {
-            controller = controller.comparing_logs();
-        }
+        let (controller, first) = setup::first_controller(&plan, fault);
         let ids: Vec<i32> = (1..=plan.brokers).collect();
-        let replicas =
-            |partition: i32| -> Vec<i32> { (0..3).map(|at| (partition + at) % plan.brokers + 1).collect() };
-        let partitions: Vec<Vec<i32>> = (0..plan.all_partitions()).map(replicas).collect();
-        let first = controller.first_image(&ids, &partitions);
-        let min_insync_replicas = if fault == Fault::NoMinimum { 1 } else { plan.min_insync_replicas };
-        let settings = Settings {
-            machine: MachineOptions {
-                lag_ms_max: plan.lag_ms_max,
-                min_insync_replicas,
-                synced_only: plan.synced_only && fault != Fault::NoSync,
-            },
-            fault,
-            heartbeat_us: plan.session_timeout_ms * 1_000 / 5,
-            lease_ms: plan.session_timeout_ms,
-            trace,
-            coordinators_from: plan.partitions,
-            places_at: plan.places_at(),
-            transaction_version: TransactionVersion::V2,
-        };
+        let settings = |id| setup::settings_of(id, &plan, &first, fault, trace);
         let mut random = Random::new(plan.seed, 5);
-        let brokers =
-            ids.iter().map(|id| Broker::new(*id, settings, plan.controllers, random.below(1_000))).collect();
+        let brokers = ids
+            .iter()
+            .map(|id| Broker::new(*id, settings(*id), plan.controllers, random.below(1_000)))
+            .collect();
         let mut out = ClientOutbox::default();
         let clients = Clients::new(&plan, &mut out);
         let mut transactor_out = TransactorOutbox::default();
@@ -199,7 +191,7 @@ impl Cluster {
             random,
             trouble: Random::new(plan.seed, 6),
             network: Network::new(&plan),
-            quorum: Quorum::new(&plan, controller, first, fault),
+            quorum: Quorum::new(&plan, &controller, first, fault),
             brokers,
             clients,
             transactors,
@@ -210,8 +202,11 @@ impl Cluster {
             ambush: plan.ambush.map(|ambush| AmbushState::new(ambush, plan.places_at())),
             connections: BTreeMap::new(),
             is_wounded: false,
+            starting_last: Vec::new(),
             is_mended: false,
             troubles: 0,
+            double_losses: 0,
+            recovered_unsynced: None,
             committed: vec![Vec::new(); count],
             compared: BTreeMap::new(),
             problem: None,
@@ -385,6 +380,7 @@ impl Cluster {
             if let Some(event) = self.pending.remove(&number) {
                 self.take(event);
             }
+            self.kill_all_after_the_last_write();
             if self.problem.is_some() {
                 break;
             }

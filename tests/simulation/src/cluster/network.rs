@@ -28,6 +28,11 @@ pub struct Network {
     bad: u64,
     /// What was sent and lost.
     pub lost: u64,
+    brokers: Node,
+    /// The clients that have sent something.
+    pub clients: BTreeSet<Node>,
+    /// Messages that a cut stopped between a client and a broker while that client could talk to another broker.
+    pub client_messages_cut: u64,
 }
 
 impl Network {
@@ -41,11 +46,24 @@ impl Network {
             slow: BTreeMap::new(),
             bad: 0,
             lost: 0,
+            brokers: plan.brokers,
+            clients: BTreeSet::new(),
+            client_messages_cut: 0,
         }
     }
 
     /// When a message arrives, from now in microseconds; none: it is lost.
     pub fn delay_us(&mut self, from: Node, to: Node) -> Option<u64> {
+        if from >= CLIENTS {
+            self.clients.insert(from);
+        }
+        let client = from.max(to);
+        if client >= CLIENTS
+            && !self.reaches(from, to)
+            && (1..=self.brokers).any(|broker| self.connects(client, broker))
+        {
+            self.client_messages_cut += 1;
+        }
         let (low, high) = self.delay_us;
         let mut delay = self.random.between(low, high);
         // A few are very late.
@@ -66,6 +84,11 @@ impl Network {
     /// Whether messages pass from one to another now.
     pub fn reaches(&self, from: Node, to: Node) -> bool {
         from == to || !self.blocked.contains(&(from, to))
+    }
+
+    /// Whether any link is cut.
+    pub fn has_cuts(&self) -> bool {
+        !self.blocked.is_empty()
     }
 
     /// Both ways.

@@ -1,5 +1,5 @@
-//! A client that commits rising offsets and keeps asking every broker for them. Faults disconnect brokers from each other, but
-//! not from clients.
+//! A client that commits rising offsets and keeps asking every broker for them. Most faults disconnect brokers from each other,
+//! but not from clients.
 
 use std::collections::BTreeMap;
 

@@ -2,11 +2,14 @@
 //! are.
 
 use super::ambush::Ambush;
+use super::network::{CONTROLLERS, Node};
 use super::random::Random;
 
 /// The shape of one run. All times are of the simulated clock.
 #[derive(Debug, Clone)]
 pub struct Plan {
+    /// The kind of run.
+    pub family: Family,
     /// Of everything.
     pub seed: u64,
     /// 3 or 5.
@@ -91,6 +94,14 @@ pub enum Family {
     Copies,
     /// Random faults, producers that use sequences again after a time-out.
     Reuse,
+    /// Two machines lose power at once, without `flush.messages=1`.
+    Outages,
+    /// Random faults, and clients that reach only some brokers.
+    Clients,
+    /// Each node has its own `min.insync.replicas` in its properties file.
+    Properties,
+    /// With `flush.messages=1`, all brokers are killed after the last write.
+    Recovery,
     /// An ambush.
     Ambush(Ambush),
 }
@@ -107,6 +118,10 @@ impl Family {
             Self::Administrators,
             Self::Copies,
             Self::Reuse,
+            Self::Outages,
+            Self::Clients,
+            Self::Properties,
+            Self::Recovery,
         ];
         random.into_iter().chain(ambushes).collect()
     }
@@ -121,6 +136,10 @@ impl Family {
             Self::Administrators => "administrators".to_owned(),
             Self::Copies => "copies".to_owned(),
             Self::Reuse => "reuse".to_owned(),
+            Self::Outages => "outages".to_owned(),
+            Self::Clients => "clients".to_owned(),
+            Self::Properties => "properties".to_owned(),
+            Self::Recovery => "recovery".to_owned(),
             Self::Ambush(ambush) => format!("{ambush:?}").to_lowercase(),
         }
     }
@@ -161,6 +180,10 @@ pub enum Trouble {
     KillAllAndEmptyOne,
     /// A broker's disk is replaced by an empty one.
     EmptyDisk,
+    /// Two machines lose power at once. The other brokers keep their records, but may be killed.
+    PowerLossOfTwo,
+    /// Some clients are cut off from some brokers.
+    CutClients,
 }
 
 const ALL: [Trouble; 13] = [
@@ -182,7 +205,7 @@ const ALL: [Trouble; 13] = [
 impl Plan {
     /// The plan of a seed: sizes, settings and the distribution of faults are all drawn from it.
     pub fn of(family: Family, seed: u64) -> Self {
-        let plan = Self::plain(seed);
+        let plan = Self { family, ..Self::plain(seed) };
         match family {
             Family::Plain => plan,
             Family::Transactions => plan.with_transactions(),
@@ -191,6 +214,16 @@ impl Plan {
             Family::Administrators => plan.with_administrators(),
             Family::Copies => plan.with_transactions().with_copies(),
             Family::Reuse => plan.with_transactions().with_forgotten_records(),
+            Family::Outages => plan.with_outages(),
+            Family::Clients if seed % 2 == 1 => plan.with_transactions().with_cut_clients(),
+            Family::Clients => plan.with_cut_clients(),
+            Family::Properties => plan.with_shrinking_isr(),
+            Family::Recovery => Self {
+                synced_only: true,
+                fault_ms: 5_000,
+                weights: vec![(Trouble::Kill, 1)],
+                ..plan.with_failing_disks()
+            },
             Family::Ambush(Ambush::LateMarker) => {
                 plan.with_ambush(Ambush::LateMarker).with_transactions().with_steady_producers()
             }
@@ -218,21 +251,20 @@ impl Plan {
         self.partitions + self.transactions.as_ref().map_or(0, |transactions| transactions.coordinators)
     }
 
+    /// `min.insync.replicas` in a node's properties file. The first controller creates the cluster, so its value counts.
+    pub fn minimum_in_file(&self, node: Node) -> usize {
+        if self.family != Family::Properties || node == CONTROLLERS {
+            return self.min_insync_replicas;
+        }
+        let mut random = Random::new(self.seed, 1_000 + u64::from(node.unsigned_abs()));
+        usize::try_from(random.between(1, 3)).unwrap_or(1)
+    }
+
     /// The command that runs it again.
     pub fn replay(&self) -> String {
-        let family = match (&self.transactions, self.ambush) {
-            _ if self.failing_disks => Family::Disks,
-            _ if self.administrators => Family::Administrators,
-            _ if self.copies => Family::Copies,
-            (Some(transactions), _) if transactions.forgotten > 0 => Family::Reuse,
-            (_, Some(ambush)) => Family::Ambush(ambush),
-            (Some(_), None) => Family::Transactions,
-            (None, None) if self.offsets > 0 => Family::Groups,
-            (None, None) => Family::Plain,
-        };
         format!(
             "cargo run --release -p ottla-simulation -- --family {} --seed {} --trace",
-            family.name(),
+            self.family.name(),
             self.seed
         )
     }
@@ -275,6 +307,41 @@ impl Plan {
             (Trouble::EmptyDisk, 4),
         ];
         Self { synced_only: false, failing_disks: true, weights, ..self }
+    }
+
+    fn with_outages(self) -> Self {
+        let weights = vec![
+            (Trouble::Kill, 1),
+            (Trouble::CleanStop, 1),
+            (Trouble::Isolate, 2),
+            (Trouble::KillController, 1),
+            (Trouble::PowerLossOfTwo, 8),
+        ];
+        Self { weights, ..self.with_failing_disks() }
+    }
+
+    /// Half of all faults cut off clients.
+    fn with_cut_clients(mut self) -> Self {
+        let others: u64 = self.weights.iter().map(|(_, weight)| weight).sum();
+        self.weights.push((Trouble::CutClients, others.max(1)));
+        Self { offsets: 1, ..self }
+    }
+
+    /// The minimum matters when a leader loses its followers and then fails itself.
+    fn with_shrinking_isr(self) -> Self {
+        let weights = vec![
+            (Trouble::Kill, 2),
+            (Trouble::Pause, 3),
+            (Trouble::Isolate, 3),
+            (Trouble::Split, 1),
+            (Trouble::KillController, 1),
+        ];
+        Self {
+            brokers: 3,
+            fault_pause_ms: self.fault_pause_ms.min(1_500),
+            weights,
+            ..self.with_failing_disks()
+        }
     }
 
     fn with_administrators(self) -> Self {
@@ -336,6 +403,7 @@ impl Plan {
         }
         let idempotent = random.chance(750);
         Self {
+            family: Family::Plain,
             seed,
             brokers: if random.chance(250) { 5 } else { 3 },
             controllers: if random.chance(150) { 1 } else { 3 },

@@ -1,8 +1,9 @@
 //! Faults: when they happen and how they end.
 
 use super::network::{CONTROLLERS, Node};
-use super::plan::Trouble;
+use super::plan::{Family, Trouble};
 use super::{Cluster, Event};
+use crate::fault::Fault;
 use crate::metadata;
 
 /// How a fault ends.
@@ -20,21 +21,28 @@ impl Cluster {
         i32::try_from(self.trouble.between(1, count)).unwrap_or(1)
     }
 
-    fn nodes(&self) -> Vec<Node> {
+    pub(super) fn nodes(&self) -> Vec<Node> {
         let controllers = (0..self.plan.controllers).map(|at| CONTROLLERS + i32::try_from(at).unwrap_or(0));
         (1..=self.plan.brokers).chain(controllers).collect()
+    }
+
+    fn is_live(&self, id: i32) -> bool {
+        let (image, broker) = (self.quorum.latest(), &self.brokers[super::at(id)]);
+        // Its registration must be the present process's: else the image tells of the one before.
+        broker.is_up && !metadata::is_fenced(image, id) && metadata::broker_epoch(image, id) == broker.epoch
+    }
+
+    /// Records are only promised to survive if a replica that has them is back before the election.
+    fn waits_for_complete_replicas(&self, id: i32) -> bool {
+        let mut others = (1..=self.plan.brokers).filter(|other| !self.starting_last.contains(other));
+        self.starting_last.contains(&id)
+            && (self.network.has_cuts() || !others.all(|other| self.is_live(other)))
     }
 
     /// All nodes are alive, and every partition has all its replicas in sync: replicas that lost data have it again.
     pub(super) fn is_repaired(&self) -> bool {
         let image = self.quorum.latest();
-        // Its registration must be the present process's: else the image tells of the one before.
-        let all_live = self.brokers.iter().all(|broker| {
-            broker.is_up
-                && !metadata::is_fenced(image, broker.id)
-                && metadata::broker_epoch(image, broker.id) == broker.epoch
-        });
-        all_live
+        (1..=self.plan.brokers).all(|id| self.is_live(id))
             && (0..self.plan.partitions).all(|index| {
                 metadata::partition(image, index)
                     .is_some_and(|partition| partition.isr.len() == partition.replicas.len())
@@ -54,9 +62,19 @@ impl Cluster {
         // While a disk has lost data that another holds alone, a second unclean end may lose what was promised for one only.
         if self.is_repaired() {
             self.is_wounded = false;
+            self.starting_last.clear();
         }
-        let loses_a_disk =
-            matches!(trouble, Trouble::KillAllAndWoundOne | Trouble::KillAllAndEmptyOne | Trouble::EmptyDisk);
+        // A cut could keep the only complete replica out of the election.
+        if trouble == Trouble::Isolate && !self.starting_last.is_empty() {
+            return;
+        }
+        let loses_a_disk = matches!(
+            trouble,
+            Trouble::KillAllAndWoundOne
+                | Trouble::KillAllAndEmptyOne
+                | Trouble::EmptyDisk
+                | Trouble::PowerLossOfTwo
+        );
         let ends_processes = loses_a_disk
             || matches!(trouble, Trouble::Kill | Trouble::KillAll | Trouble::PowerLoss | Trouble::CleanStop);
         if self.is_wounded && ends_processes && !self.plan.synced_only {
@@ -87,6 +105,8 @@ impl Cluster {
                 }
             }
             Trouble::PowerLossOfAll => (1..=self.plan.brokers).for_each(|broker| self.kill(broker, true)),
+            Trouble::PowerLossOfTwo => self.cut_power_of_two(broker),
+            Trouble::CutClients => self.cut_clients(broker),
             Trouble::CleanStop => self.broker(broker).wants_shut_down = true,
             Trouble::Pause => {
                 let until =
@@ -106,16 +126,7 @@ impl Cluster {
                     self.cut(vec![(from, to)]);
                 }
             }
-            Trouble::Split => {
-                let nodes = self.nodes();
-                let sides: Vec<bool> = nodes.iter().map(|_| self.trouble.chance(500)).collect();
-                let mut links = Vec::new();
-                for (one, side) in nodes.iter().zip(&sides) {
-                    let others = nodes.iter().zip(&sides).filter(|(_, other)| *other != side);
-                    links.extend(others.map(|(other, _)| (*one, *other)));
-                }
-                self.cut(links);
-            }
+            Trouble::Split => self.split(),
             Trouble::SlowDisk => {
                 let until = self.now_us + self.trouble.between(500_000, 8_000_000);
                 if self.trouble.chance(250) {
@@ -125,8 +136,7 @@ impl Cluster {
                 }
             }
             Trouble::BadNetwork => {
-                let factor = self.trouble.between(2, 50);
-                self.network.slow_down(broker, factor);
+                self.network.slow_down(broker, self.trouble.between(2, 50));
                 self.network.lose(self.trouble.between(0, 200));
                 let after = self.trouble.between(500_000, 6_000_000);
                 self.schedule(after, Event::Cure(Cure::GoodNetwork));
@@ -145,6 +155,17 @@ impl Cluster {
         }
     }
 
+    fn split(&mut self) {
+        let nodes = self.nodes();
+        let sides: Vec<bool> = nodes.iter().map(|_| self.trouble.chance(500)).collect();
+        let mut links = Vec::new();
+        for (one, side) in nodes.iter().zip(&sides) {
+            let others = nodes.iter().zip(&sides).filter(|(_, other)| *other != side);
+            links.extend(others.map(|(other, _)| (*one, *other)));
+        }
+        self.cut(links);
+    }
+
     fn lose_a_disk(&mut self, trouble: Trouble, broker: i32) {
         self.kill(broker, trouble == Trouble::KillAllAndWoundOne);
         if trouble != Trouble::KillAllAndWoundOne {
@@ -152,6 +173,56 @@ impl Cluster {
         }
         if trouble != Trouble::EmptyDisk {
             (1..=self.plan.brokers).for_each(|other| self.kill(other, false));
+        }
+    }
+
+    /// Each partition has three replicas in sync, so at least one of them keeps all its records.
+    fn cut_power_of_two(&mut self, first: i32) {
+        if !self.is_repaired() {
+            return;
+        }
+        self.is_wounded = true;
+        let both = [first, first % self.plan.brokers + 1];
+        if self.fault != Fault::CompleteReplicaIsLate {
+            self.starting_last = both.to_vec();
+        }
+        for id in both {
+            self.kill(id, true);
+        }
+        for (index, committed) in (0..).zip(&self.committed) {
+            let end = i64::try_from(committed.len()).unwrap_or(i64::MAX);
+            let is_short =
+                |id| self.brokers[super::at(id)].disks.get(&index).is_some_and(|disk| disk.log.end() < end);
+            self.double_losses += u64::from(both.into_iter().all(is_short));
+        }
+        if self.trouble.chance(500) {
+            (1..=self.plan.brokers).for_each(|other| self.kill(other, false));
+        }
+    }
+
+    /// Each client loses its own choice of brokers, but not `spared`. Some cuts only stop responses.
+    fn cut_clients(&mut self, spared: i32) {
+        let mut links = Vec::new();
+        for client in &self.network.clients {
+            for broker in (1..=self.plan.brokers).filter(|broker| *broker != spared) {
+                match self.trouble.below(4) {
+                    0 => links.extend([(*client, broker), (broker, *client)]),
+                    1 => links.push((broker, *client)),
+                    _ => {}
+                }
+            }
+        }
+        self.cut(links);
+    }
+
+    /// No write may follow this crash, because it would sync the recovered records along with its own.
+    pub(super) fn kill_all_after_the_last_write(&mut self) {
+        let is_due = self.plan.family == Family::Recovery && self.recovered_unsynced.is_none();
+        if is_due && self.clients.is_stopped && self.clients.is_quiet() {
+            (1..=self.plan.brokers).for_each(|broker| self.kill(broker, false));
+            let disks = self.brokers.iter().flat_map(|broker| broker.disks.values());
+            self.recovered_unsynced =
+                Some(disks.map(|disk| disk.log.end().abs_diff(disk.log.synced_end())).sum());
         }
     }
 
@@ -211,6 +282,9 @@ impl Cluster {
             eprintln!("{:>10} us  {cure:?}", self.now_us);
         }
         match cure {
+            Cure::Start(id) if self.waits_for_complete_replicas(id) => {
+                self.schedule(200_000, Event::Cure(Cure::Start(id)));
+            }
             Cure::Start(id) => {
                 if !self.brokers[super::at(id)].is_up {
                     self.start_broker(id);

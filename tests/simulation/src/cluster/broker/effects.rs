@@ -99,6 +99,14 @@ impl Broker {
         while let Some(role) = metadata::role(image, index) {
             if role.replicas.contains(&self.id) {
                 let (id, machine) = (self.id, self.settings.machine);
+                // As `sync_rest` in `broker/partitions/src/durability.rs`.
+                if machine.synced_only
+                    && self.settings.fault != Fault::NoSyncAfterRecovery
+                    && let Some(disk) = self.disks.get(&index)
+                    && disk.log.synced_end() < disk.log.end()
+                {
+                    out.timers.push((self.disk_us(now_us), Timer::Synced(index, disk.log.end())));
+                }
                 let disks = &mut self.disks;
                 let partition = self.partitions.entry(index).or_insert_with(|| {
                     let disk = disks.remove(&index).unwrap_or_default();

@@ -161,6 +161,9 @@ pub struct Settings {
     pub machine: MachineOptions,
     /// For tests of the checker.
     pub fault: Fault,
+    /// A log's synced end is what the process knows, not what the disk has: writeback does not advance it, and a crash resets it
+    /// to the checkpoint. Only for runs without power failures.
+    pub forgets_syncs: bool,
     /// Between two heartbeats.
     pub heartbeat_us: u64,
     /// How long a lease is, before a controller has said it.
@@ -302,6 +305,8 @@ impl Broker {
             let mut log = std::mem::take(&mut partition.replica.log);
             if is_clean {
                 log.sync();
+            } else if self.settings.forgets_syncs {
+                log.forget_syncs_after(partition.checkpoint);
             }
             if let Some(end) = cut(log.synced_end(), log.end()) {
                 log.truncate_to(end);
@@ -395,7 +400,9 @@ impl Broker {
             Timer::Parked(index, id) => self.end_parked(now_us, index, Some(id), out),
             Timer::Writeback => {
                 for partition in self.partitions.values_mut() {
-                    partition.replica.log.sync();
+                    if !self.settings.forgets_syncs {
+                        partition.replica.log.sync();
+                    }
                     partition.checkpoint = partition.replica.machine.high_watermark();
                 }
                 self.shelf.checkpoint();

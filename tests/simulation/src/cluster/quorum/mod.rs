@@ -95,7 +95,8 @@ pub enum Output {
 #[derive(Debug)]
 pub struct Quorum {
     random: Random,
-    controller: Controller,
+    /// One for each member, with its own properties file.
+    controllers: Vec<Controller>,
     fault: Fault,
     session_timeout_ms: u64,
     compares_logs: bool,
@@ -111,7 +112,7 @@ pub struct Quorum {
 
 impl Quorum {
     /// All up, none leads yet.
-    pub fn new(plan: &Plan, controller: Controller, first: Arc<MetadataImage>, fault: Fault) -> Self {
+    pub fn new(plan: &Plan, controller: &Controller, first: Arc<MetadataImage>, fault: Fault) -> Self {
         let member = || Member {
             is_up: true,
             term: None,
@@ -123,7 +124,9 @@ impl Quorum {
         };
         Self {
             random: Random::new(plan.seed, 3),
-            controller,
+            controllers: (0..plan.controllers)
+                .map(|at| controller.clone().with_minimum(plan.minimum_in_file(Self::node(at))))
+                .collect(),
             fault,
             session_timeout_ms: plan.session_timeout_ms,
             compares_logs: plan.failing_disks,

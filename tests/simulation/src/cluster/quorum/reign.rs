@@ -138,7 +138,7 @@ impl Quorum {
         if reign.pending.is_some() || (reign.asks.is_empty() && reign.chores.is_empty()) {
             return;
         }
-        let (controller, fault) = (&self.controller, self.fault);
+        let (controller, fault) = (&self.controllers[leader], self.fault);
         let mut images = Vec::new();
         let mut write = |image: &mut Arc<MetadataImage>,
                          records: &[ottla_proto::metadata::MetadataRecord]| {
