@@ -203,7 +203,7 @@ impl Linker<'_> {
     }
 }
 
-/// Java's serialisers spell the entries of maps out, so anybody can claim that a message is one.
+/// Older serialisers spell the entries of maps out, so anybody can claim that a message is one.
 fn is_map_entry(message: &Message) -> bool {
     let [key, value] = message.fields.as_slice() else { return false };
     let is_single =

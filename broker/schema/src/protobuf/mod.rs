@@ -8,6 +8,7 @@
 //! files that no compiler takes (see `linker`), and all work must stay within `limits` and the budget.
 
 mod built_in;
+mod canonical_form;
 mod compatibility;
 mod descriptor;
 mod imports;
@@ -79,7 +80,7 @@ impl ProtobufSchema {
     }
 
     pub(crate) fn canonical_text(&self) -> String {
-        text::print(&self.file)
+        text::print(&canonical_form::of(self))
     }
 
     pub(crate) fn normalized_text(&self) -> String {
@@ -89,7 +90,7 @@ impl ProtobufSchema {
     pub(crate) fn formatted(&self, format: &str) -> Option<String> {
         match format {
             "serialized" => Some(descriptor::to_base64(self)),
-            "ignore_extensions" => Some(text::print(&without_extensions::of(&self.file))),
+            "ignore_extensions" => Some(text::print(&without_extensions::of(canonical_form::of(self)))),
             _ => None,
         }
     }

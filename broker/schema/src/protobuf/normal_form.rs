@@ -1,19 +1,16 @@
 //! The form in which files that say the same look alike. Messages keep their order: records count them.
 
-use std::collections::BTreeSet;
 use std::mem::take;
 
 use indexmap::IndexMap;
 
-use super::ProtobufSchema;
 use super::scalar::in_decimal;
 use super::symbols::{SymbolId, SymbolKind, Symbols};
-use super::syntax::{
-    Claim, Claims, Field, FieldBlock, File, Key, Literal, Message, Setting, Shape, Syntax, camel_case,
-};
+use super::syntax::{Claim, Claims, Field, FieldBlock, File, Key, Literal, Message, Setting, Shape, Syntax};
+use super::{ProtobufSchema, canonical_form};
 
 pub(super) fn of(schema: &ProtobufSchema) -> File {
-    let mut file = schema.file.clone();
+    let mut file = canonical_form::of(schema);
     let scope = Scope { symbols: &schema.symbols, id: schema.package };
     // A file of nothing but its syntax keeps it, since an empty text is no schema.
     if !file.package.is_empty()
@@ -53,7 +50,6 @@ impl Scope<'_> {
     }
 
     fn message(self, message: &mut Message) {
-        self.fold_maps(message);
         self.claims(&mut message.reserved);
         self.claims(&mut message.extension_ranges);
         self.options(&mut message.options);
@@ -90,32 +86,9 @@ impl Scope<'_> {
         }
     }
 
-    /// Writes `map<K, V>` for each list of spelled-out entries that have the name which that implies.
-    fn fold_maps(self, message: &mut Message) {
-        let mut folded = BTreeSet::new();
-        for field in &mut message.fields {
-            let map =
-                self.symbols[self.id].member(field.number).and_then(|member| self.symbols.map_of(member));
-            let Some((entry, key, value)) = map else { continue };
-            let [key, value] = [key, value].map(|member| self.symbols.type_name(member.value_type).into());
-            let as_map = Field { label: None, shape: Shape::Map { key, value }, ..field.clone() };
-            let implied = as_map.type_name();
-            if entry.parent == self.id
-                && entry.path.ends_with(&format!(".{implied}"))
-                && folded.insert(implied)
-            {
-                *field = as_map;
-            }
-        }
-        message.messages.retain(|nested| !folded.contains(&nested.name));
-    }
-
     fn fields(self, fields: &mut [Field]) {
         fields.sort_by_key(|field| field.number);
         for field in fields {
-            if field.json_name() == camel_case(&field.name) {
-                field.options.retain(|option| option.key != Key::plain("json_name"));
-            }
             self.options(&mut field.options);
             match &mut field.shape {
                 Shape::Named(type_name) | Shape::Map { value: type_name, .. } => self.qualify(type_name),

@@ -2,8 +2,7 @@
 
 use super::syntax::{Field, File, Message, Setting, Shape};
 
-pub(super) fn of(file: &File) -> File {
-    let mut file = file.clone();
+pub(super) fn of(mut file: File) -> File {
     strip_message(&mut file.top);
     for service in &mut file.services {
         strip_options(&mut service.options);

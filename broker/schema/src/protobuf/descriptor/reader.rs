@@ -1,5 +1,4 @@
-//! From a descriptor to the file that Java's serialisers make of the same descriptor: with full names, and
-//! with the entries of maps spelled out, which keeps the message indexes that its sender writes.
+//! From a descriptor to a file, with full names and with the entries of maps still spelled out.
 
 use std::collections::BTreeSet;
 

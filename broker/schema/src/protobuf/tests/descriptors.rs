@@ -26,8 +26,15 @@ fn a_text_with_full_names_has_the_canonical_text_of_its_descriptor() {
 }
 
 #[test]
-fn the_entries_of_maps_keep_their_message_indexes() {
-    assert_eq!(schema(COMPILED).record_name(&[0, 0]).unwrap(), "post.v1.Parcel.StampsByLandEntry");
+fn what_a_compiler_adds_is_not_printed_but_keeps_its_message_index() {
+    let plain = proto3("message A { map<bool, .A> m = 1; message B {} }");
+    let spelled_out = schema(&proto3(
+        "message A { repeated MEntry m = 1 [json_name = 'm'];
+            message MEntry { option map_entry = true; bool key = 1; A value = 2; } message B {} }",
+    ));
+    assert_eq!(spelled_out.canonical_text(), schema(&plain).canonical_text());
+    assert_eq!(by_descriptor(&plain).canonical_text(), schema(&plain).canonical_text());
+    assert_eq!(spelled_out.record_name(&[0, 1]).unwrap(), "A.B");
 }
 
 #[test]
