@@ -27,6 +27,14 @@ def pytest_addoption(parser):
     parser.addoption("--product", choices=["ottla", "kafka"], default="ottla", help="what the nodes run")
     parser.addoption("--ottla", default=str(ROOT / "target" / "release" / "ottla"), help="the binary of Ottla")
     parser.addoption("--kills", type=int, default=2, help="how often test_streams.py kills a broker under exactly_once_v2")
+    parser.addoption("--long", action="store_true", help="also run the tests that take long to install or to run")
+
+
+def pytest_collection_modifyitems(config, items):
+    is_wanted = {"long": config.getoption("--long"), "ottla_only": config.getoption("--product") == "ottla"}
+    left_out = [item for item in items if not all(is_wanted.get(mark.name, True) for mark in item.iter_markers())]
+    config.hook.pytest_deselected(items=left_out)
+    items[:] = [item for item in items if item not in left_out]
 
 
 def pytest_report_header(config):

@@ -14,9 +14,9 @@ SAY_SECONDS_MAX = 90
 class Program:
     """A Java program in the background; its output goes to a file. Use with `with`: it is killed at the end."""
 
-    def __init__(self, output, class_name, *arguments, options=java.OPTIONS, version=java.VERSION):
+    def __init__(self, output, class_name, *arguments, options=java.OPTIONS, version=java.VERSION, classes=java.CLASSES):
         self.output = pathlib.Path(output)
-        environment = {**os.environ, "JAVA_OPTS": options, "LOG_LEVEL": "WARN", "OTTLA_KAFKA_CLASSES": str(java.CLASSES)}
+        environment = {**os.environ, "JAVA_OPTS": options, "LOG_LEVEL": "WARN", "OTTLA_KAFKA_CLASSES": str(classes)}
         environment["OTTLA_KAFKA_VERSION"] = version
         self.command = [str(java.KAFKA), class_name, *map(str, arguments)]
         self.environment = environment
