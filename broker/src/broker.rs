@@ -22,9 +22,11 @@ use ottla_api::network::dynamic_limits;
 use ottla_api::network::{ConnectionContext, ConnectionLimits, Handler, Listener};
 use ottla_api::options::BrokerOptions;
 use ottla_api::own_configs::OwnConfigs;
+use ottla_api::registry::RegistryQueues;
 use ottla_api::telemetry::Telemetry;
 use ottla_api::turns::Turns;
 use ottla_coordinator_runtime::groups::GroupService;
+use ottla_coordinator_runtime::schemas::{SchemaFoundation, SchemaService};
 use ottla_coordinator_runtime::share::{ShareFoundation, ShareService};
 use ottla_coordinator_runtime::transactions::{Foundation, TransactionService};
 use ottla_link::Grant;
@@ -191,11 +193,16 @@ impl Broker {
         &self.context.options
     }
 
+    /// What the schema registry and the REST API work with.
+    pub fn context(&self) -> Arc<BrokerContext> {
+        Arc::clone(&self.context)
+    }
+
     /// Waits until the cluster lets this broker serve.
-    pub async fn unfenced(&self) {
+    pub fn unfenced(&self) -> impl Future<Output = ()> + use<> {
         let mut fenced = self.fenced.clone();
         // The sender lives as long as this broker.
-        drop(fenced.wait_for(|fenced| !fenced).await);
+        async move { drop(fenced.wait_for(|fenced| !fenced).await) }
     }
 
     /// Ends when something happened that this process cannot go on after; the text says what.
@@ -298,6 +305,12 @@ fn context(
             stopping: stop.child_token(),
         },
     );
+    let schemas = SchemaFoundation {
+        replicas: Arc::clone(&replicas),
+        image: image.clone(),
+        controller: controller.clone(),
+        properties: Arc::clone(&options.properties),
+    };
     let sessions = FetchSessions::new(options.replica.fetch_session_slots);
     let own_configs = OwnConfigs::new(
         options.node_id,
@@ -318,6 +331,9 @@ fn context(
         groups,
         transactions,
         share,
+        schemas: SchemaService::start(schemas, tasks, stop.child_token()),
+        registry_queues: RegistryQueues::default(),
+        relays: ottla_api::relay::connections(),
         telemetry: Telemetry::new(telemetry_bytes_max(&options)),
         departed: Departed::default(),
         deleted_topics: DeletedTopics::default(),

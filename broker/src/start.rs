@@ -188,6 +188,8 @@ impl Start<'_> {
         self.context.options.status.add_metrics(move || groups.lag_page());
         let share = Arc::clone(&self.context.share);
         self.context.options.status.add_metrics(move || share.page());
+        let schemas = Arc::clone(&self.context.schemas);
+        self.context.options.status.add_metrics(move || schemas.page());
         let context = Arc::clone(self.context);
         context.metrics.watch(&context);
         self.context

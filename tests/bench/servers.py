@@ -37,8 +37,8 @@ class Cluster:
         self.properties, self.security = properties, security
         self.processes = []
         self.directory = pathlib.Path(tempfile.mkdtemp(prefix=f"bench-{product}-"))
-        ports = free_ports(3 * nodes)
-        self.kafka, self.control, self.http = ports[:nodes], ports[nodes : 2 * nodes], ports[2 * nodes :]
+        ports = free_ports(5 * nodes)
+        self.kafka, self.control, self.http, self.registry, self.rest = (ports[kind::5] for kind in range(5))
 
     @property
     def client(self):
@@ -154,6 +154,8 @@ class Cluster:
         }
         if self.product == "ottla":
             properties["ottla.http.listener"] = f"127.0.0.1:{self.http[node]}"
+            properties.setdefault("ottla.registry.listener", f"127.0.0.1:{self.registry[node]}")
+            properties.setdefault("ottla.rest.listener", f"127.0.0.1:{self.rest[node]}")
         self._file(node).write_text("".join(f"{name}={value}\n" for name, value in properties.items()))
 
     def _java(self, arguments, options):

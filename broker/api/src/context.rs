@@ -4,6 +4,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use ottla_coordinator_runtime::groups::GroupService;
+use ottla_coordinator_runtime::peers::Peers;
+use ottla_coordinator_runtime::schemas::SchemaService;
 use ottla_coordinator_runtime::share::ShareService;
 use ottla_coordinator_runtime::transactions::TransactionService;
 use ottla_link::producer_ids::ProducerIds;
@@ -24,6 +26,7 @@ use crate::network::ConnectionLimits;
 use crate::options::BrokerOptions;
 use crate::own_configs::OwnConfigs;
 use crate::quotas::Quotas;
+use crate::registry::RegistryQueues;
 use crate::telemetry::Telemetry;
 use crate::turns::Turns;
 
@@ -62,6 +65,12 @@ pub struct BrokerContext {
     pub transactions: Arc<TransactionService>,
     /// Coordinators of share groups, and their partitions.
     pub share: Arc<ShareService>,
+    /// The schema registry.
+    pub schemas: Arc<SchemaService>,
+    /// Where requests to it wait.
+    pub registry_queues: RegistryQueues,
+    /// Connections for requests in the name of clients that use HTTP.
+    pub relays: Peers,
     /// What is counted.
     pub metrics: Arc<Metrics>,
     /// Empty until the listeners accept.

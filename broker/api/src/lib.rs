@@ -6,6 +6,8 @@
 //! | [`handlers`] | one file for each Kafka API, and the table that finds it |
 //! | [`rights`] | which right each API needs |
 //! | [`context`] | what handlers use of the broker |
+//! | [`identity`], [`relay`] | clients that use HTTP, and Kafka requests in their name |
+//! | [`registry`] | requests to the schema registry |
 //! | [`options`] | the broker's settings |
 //! | [`quotas`] | limits for clients |
 //! | [`metrics`] | what is counted, and the page for Prometheus |
@@ -24,12 +26,15 @@ pub mod deleted_topics;
 pub mod departed;
 pub mod expressions;
 pub mod handlers;
+pub mod identity;
 pub mod loggers;
 pub mod metrics;
 pub mod network;
 pub mod options;
 pub mod own_configs;
 pub mod quotas;
+pub mod registry;
+pub mod relay;
 pub mod rights;
 pub mod telemetry;
 pub mod turns;

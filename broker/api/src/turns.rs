@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 
 use crate::handlers::Call;
+use crate::identity::Identity;
 
 /// Semaphores of clients that are kept before those that nobody uses are forgotten.
 const SEMAPHORES_KEPT: usize = 1_000;
@@ -34,6 +35,12 @@ impl Asker {
 impl From<&Call> for Asker {
     fn from(call: &Call) -> Self {
         Self { user: call.principal.to_string(), host: Arc::clone(&call.client_host) }
+    }
+}
+
+impl From<&Identity> for Asker {
+    fn from(identity: &Identity) -> Self {
+        Self { user: identity.principal.to_string(), host: Arc::clone(&identity.host) }
     }
 }
 

@@ -6,6 +6,7 @@
 //! | [`groups`] | coordinators of groups: members and committed offsets |
 //! | [`transactions`] | coordinators of transactions, and their markers |
 //! | [`share`] | share groups: records that members acquire and acknowledge, and the state of their partitions |
+//! | [`schemas`] | the schema registry on `_schemas`, of which every broker has a copy |
 //! | [`shard`] | runs the state machine of one partition: its appends, replies and timers; the same for all coordinators |
 //! | [`shards`] | follows which partitions this broker leads |
 //! | [`log`] | reads and writes the partition of a coordinator |
@@ -21,6 +22,7 @@ pub mod groups;
 pub mod log;
 pub mod memory;
 pub mod peers;
+pub mod schemas;
 pub mod shard;
 pub mod shards;
 pub mod share;

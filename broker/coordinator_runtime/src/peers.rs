@@ -6,12 +6,14 @@ use std::time::Duration;
 use ottla_link::log_limit::LogLimit;
 use ottla_partitions::ReplicaManager;
 use ottla_partitions::replication::peer::{Peer, PeerError};
+use ottla_wire::between_brokers::BrokerRequest;
+use ottla_wire::decode::{Decoded, Decoder};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::Request;
 use parking_lot::Mutex;
 
 /// Connections to one broker that are kept.
-const IDLE_CONNECTIONS_MAX: usize = 8;
+const IDLE_CONNECTIONS_MAX: usize = 32;
 
 /// Why a broker did not answer.
 #[derive(Debug, thiserror::Error)]
@@ -19,17 +21,25 @@ pub enum PeersError {
     /// It is not part of the cluster, or has no address that brokers use.
     #[error("broker {0} cannot be reached")]
     NoAddress(i32),
-    /// The connection failed.
+    /// There is no connection, so the request was not sent.
+    #[error(transparent)]
+    Connect(PeerError),
+    /// The connection failed. The broker may have carried the request out.
     #[error(transparent)]
     Peer(#[from] PeerError),
 }
 
 impl PeersError {
+    /// Whether the request has certainly not arrived.
+    pub fn is_unsent(&self) -> bool {
+        !matches!(self, Self::Peer(_))
+    }
+
     /// The error for the client that needs the answer.
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::NoAddress(_) => ErrorCode::CoordinatorNotAvailable,
-            Self::Peer(_) => ErrorCode::NetworkException,
+            Self::Connect(_) | Self::Peer(_) => ErrorCode::NetworkException,
         }
     }
 }
@@ -58,23 +68,45 @@ impl Peers {
         request: &R,
     ) -> Result<R::Response, PeersError> {
         let version = *R::KEY.versions().end();
-        let idle = self.idle.lock().get_mut(&broker).and_then(Vec::pop);
-        if let Some(mut peer) = idle
+        if let Some(mut peer) = self.take(broker)
             && let Ok(answer) = peer.call(request, version).await
         {
             self.keep(broker, peer);
             return Ok(answer);
         }
-        let (host, port) = replicas.broker_endpoint(broker).ok_or(PeersError::NoAddress(broker))?;
-        let security = &replicas.shared().options.peer_security;
-        let asked = async {
-            let mut peer = Peer::connect(&host, port, self.client_id, self.timeout, security).await?;
-            let answer = peer.call(request, version).await?;
-            Ok((peer, answer))
-        };
-        let (peer, answer) = asked.await.inspect_err(|error| self.log(broker, error))?;
+        let mut peer = self.connect(replicas, broker).await?;
+        let answer = peer.call(request, version).await.inspect_err(|error| self.log(broker, error))?;
         self.keep(broker, peer);
         Ok(answer)
+    }
+
+    /// Sends a request that only Ottla's brokers know. It arrives at most once.
+    pub async fn ask_once<T>(
+        &self,
+        replicas: &ReplicaManager,
+        broker: i32,
+        request: &impl BrokerRequest,
+        read: impl FnOnce(&mut Decoder) -> Decoded<T>,
+    ) -> Result<T, PeersError> {
+        let mut peer = match self.take(broker) {
+            Some(peer) => peer,
+            None => self.connect(replicas, broker).await?,
+        };
+        let answer = peer.call_broker(request, read).await.inspect_err(|error| self.log(broker, error))?;
+        self.keep(broker, peer);
+        Ok(answer)
+    }
+
+    fn take(&self, broker: i32) -> Option<Peer> {
+        let next = || self.idle.lock().get_mut(&broker).and_then(Vec::pop);
+        std::iter::from_fn(next).find_map(|mut peer| peer.is_open().then_some(peer))
+    }
+
+    async fn connect(&self, replicas: &ReplicaManager, broker: i32) -> Result<Peer, PeersError> {
+        let (host, port) = replicas.broker_endpoint(broker).ok_or(PeersError::NoAddress(broker))?;
+        let security = &replicas.shared().options.peer_security;
+        let connected = Peer::connect(&host, port, self.client_id, self.timeout, security).await;
+        connected.inspect_err(|error| self.log(broker, error)).map_err(PeersError::Connect)
     }
 
     fn keep(&self, broker: i32, peer: Peer) {

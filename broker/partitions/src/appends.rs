@@ -9,9 +9,11 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use ottla_coordinator::transaction::verification::VerificationGuard;
 use ottla_log::LogError;
+use ottla_metadata::config::SchemaValidation;
 use ottla_replica::{Input, Now};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::records::BatchHeader;
+use ottla_wire::records::inspect::Inspector;
 
 use super::partition::{Partition, State, hint};
 use super::rules::{Checked, Unchecked};
@@ -134,7 +136,16 @@ impl Partition {
         acks: i16,
         now_ms: i64,
     ) -> Result<AppendedRecords, ProduceRefusal> {
-        self.append_of_client(records, &ClientRequest { acks, version: i16::MAX, verified: None, now_ms })
+        self.append_of_client(
+            records,
+            &ClientRequest { acks, version: i16::MAX, verified: None, now_ms },
+            None,
+        )
+    }
+
+    /// Which parts of a client's records must name a registered schema. The caller of an append checks that, with an inspector.
+    pub fn schema_validation(&self) -> Option<SchemaValidation> {
+        self.loaded_rules().schema_validation()
     }
 
     /// Appends the records of a client's request. It can take seconds to check them.
@@ -142,20 +153,26 @@ impl Partition {
         &self,
         records: Bytes,
         request: &ClientRequest,
+        inspector: Option<&mut dyn Inspector>,
     ) -> Result<AppendedRecords, ProduceRefusal> {
         self.check_leads(&records)?;
         // Check the records before taking the lock: this takes the most time, and other appends can continue
         // meanwhile.
-        let checked = self.loaded_rules().check(records, request.version, request.now_ms)?;
+        let checked = self.loaded_rules().check(records, request.version, request.now_ms, inspector)?;
         self.append_checked(checked, request)
     }
 
     /// Does the same, but gives back records that take more than a few milliseconds to check.
-    pub fn append_quickly(&self, records: Bytes, request: &ClientRequest) -> ClientAppend {
+    pub fn append_quickly(
+        &self,
+        records: Bytes,
+        request: &ClientRequest,
+        inspector: Option<&mut dyn Inspector>,
+    ) -> ClientAppend {
         if let Err(refusal) = self.check_leads(&records) {
             return ClientAppend::Over(Err(refusal));
         }
-        match self.loaded_rules().check_quickly(records, request.version, request.now_ms) {
+        match self.loaded_rules().check_quickly(records, request.version, request.now_ms, inspector) {
             Ok(checked) => ClientAppend::Over(self.append_checked(checked, request)),
             Err(Unchecked::Refused(refusal)) => ClientAppend::Over(Err(refusal)),
             Err(Unchecked::Large(records)) => ClientAppend::Large(records),

@@ -6,13 +6,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_log::LogConfig;
-use ottla_metadata::config::{self, TopicConfig};
+use ottla_metadata::config::{self, SchemaValidation, TopicConfig};
 use ottla_metadata::image::MetadataImage;
 use ottla_replica::MachineOptions;
 use ottla_wire::compression::Codec;
 use ottla_wire::records::TimestampType;
+use ottla_wire::records::inspect::Inspector;
 use ottla_wire::records::validate::{
-    ProduceRules, Refusal, RefusalReason, TargetCompression, ValidatedBatch, validate_produce,
+    ProduceRules, Refusal, RefusalReason, TargetCompression, ValidatedBatch, validate_inspected,
 };
 
 use super::appends::ProduceRefusal;
@@ -38,6 +39,7 @@ pub struct Rules {
     flush_messages: i64,
     /// With time 0 and every codec; each request sets its own.
     produce: ProduceRules,
+    schemas: Option<SchemaValidation>,
     log: Arc<LogConfig>,
     throttled_leaders: ThrottledReplicas,
     throttled_followers: ThrottledReplicas,
@@ -132,6 +134,7 @@ impl Rules {
         };
         let throttled_leaders = throttled("leader.replication.throttled.replicas");
         let throttled_followers = throttled("follower.replication.throttled.replicas");
+        let schemas = SchemaValidation::of(image, topic);
         let topic = TopicConfig::effective(image, properties, broker_id, topic);
         let expiration = config::broker_value(image, properties, Some(broker_id), PRODUCER_ID_EXPIRATION);
         let producer_id_expiration_ms = expiration
@@ -140,6 +143,7 @@ impl Rules {
         Self {
             throttled_leaders,
             throttled_followers,
+            schemas,
             min_insync_replicas: positive(topic.min_insync_replicas).max(1),
             flush_messages: topic.flush_messages,
             produce: produce_rules(&topic, config::get_i32(properties, EXPANSION_MAX)),
@@ -163,6 +167,11 @@ impl Rules {
     /// Whether records fetched while catching up count towards the throttle (KIP-73).
     pub fn is_throttled_as_follower(&self, index: i32) -> bool {
         self.throttled_followers.contains(index)
+    }
+
+    /// Which parts of a record must name a registered schema.
+    pub fn schema_validation(&self) -> Option<SchemaValidation> {
+        self.schemas
     }
 
     /// For the log.
@@ -205,9 +214,12 @@ impl Rules {
         records: Bytes,
         produce_version: i16,
         now_ms: i64,
+        inspector: Option<&mut dyn Inspector>,
     ) -> Result<Checked, ProduceRefusal> {
         let rules = self.produce_rules(produce_version, now_ms);
-        validate_produce(&records, &rules).and_then(|valid| stored(&valid, records, &rules)).map_err(refusal)
+        validate_inspected(&records, &rules, inspector)
+            .and_then(|valid| stored(&valid, records, &rules))
+            .map_err(refusal)
     }
 
     /// Does the same, but gives up on records that take more than a few milliseconds. A few kilobytes can decompress to so much that
@@ -217,6 +229,7 @@ impl Rules {
         records: Bytes,
         produce_version: i16,
         now_ms: i64,
+        inspector: Option<&mut dyn Inspector>,
     ) -> Result<Checked, Unchecked> {
         let rules = self.produce_rules(produce_version, now_ms);
         let small_bytes = match rules.compression {
@@ -228,7 +241,7 @@ impl Rules {
             items_max: ITEMS_SMALL,
             ..rules
         };
-        match validate_produce(&records, &small) {
+        match validate_inspected(&records, &small, inspector) {
             Err(refusal)
                 if refusal.reason == RefusalReason::TooLarge && records.len() <= rules.max_message_bytes =>
             {
@@ -259,9 +272,10 @@ fn stored(valid: &ValidatedBatch, records: Bytes, rules: &ProduceRules) -> Resul
 
 fn refusal(refusal: Refusal) -> ProduceRefusal {
     let code = refusal.error_code();
-    ProduceRefusal {
-        message: refusal.message,
-        record_errors: refusal.record_errors,
-        ..ProduceRefusal::from(code)
-    }
+    // Some clients show only this message.
+    let message = match refusal.record_errors.first() {
+        Some((index, first)) => format!("{}; record {index}: {first}", refusal.message),
+        None => refusal.message,
+    };
+    ProduceRefusal { message, record_errors: refusal.record_errors, ..ProduceRefusal::from(code) }
 }

@@ -418,16 +418,16 @@ fn settings_come_from_the_node_and_the_topic() {
     let rules = super::rules::Rules::of(&image(1, 1, 1, (0, 0), &[1]), &properties, 1, TOPIC);
     let options = rules.machine_options(&ReplicaOptions::new(1, Vec::new()));
     assert_eq!((options.min_insync_replicas, options.synced_only), (2, true));
-    assert_eq!(rules.check(batch(), 3, 77).unwrap().log_append_time_ms, 77);
+    assert_eq!(rules.check(batch(), 3, 77, None).unwrap().log_append_time_ms, 77);
     let small = BTreeMap::from([("message.max.bytes".to_owned(), "10".to_owned())]);
     let rules = super::rules::Rules::of(&image(1, 1, 1, (0, 0), &[1]), &small, 1, TOPIC);
-    assert_eq!(rules.check(batch(), 3, 77).unwrap_err().code, ErrorCode::MessageTooLarge);
+    assert_eq!(rules.check(batch(), 3, 77, None).unwrap_err().code, ErrorCode::MessageTooLarge);
     let one_byte = BTreeMap::from([("max.decompressed.message.bytes".to_owned(), "1".to_owned())]);
     let rules = super::rules::Rules::of(&image(1, 1, 1, (0, 0), &[1]), &one_byte, 1, TOPIC);
     let mut builder = BatchBuilder::new(BatchOptions { codec: Codec::Gzip, ..BatchOptions::default() });
     let now_ms = Clock::wall_ms();
     builder.add(now_ms, None, Some(b"value"), &[]).unwrap();
     let compressed = builder.finish().unwrap();
-    assert_eq!(rules.check(compressed, 3, now_ms).unwrap_err().code, ErrorCode::InvalidRecord);
-    assert!(rules.check(batch(), 3, now_ms).is_ok(), "what came plain has max.message.bytes");
+    assert_eq!(rules.check(compressed, 3, now_ms, None).unwrap_err().code, ErrorCode::InvalidRecord);
+    assert!(rules.check(batch(), 3, now_ms, None).is_ok(), "what came plain has max.message.bytes");
 }

@@ -72,7 +72,7 @@ impl Node {
 
     fn append(&self, epoch: i16, sequence: i32, guard: Option<VerificationGuard>) -> Result<i64, ErrorCode> {
         let request = ClientRequest { acks: -1, version: 12, verified: guard, now_ms: Clock::wall_ms() };
-        let appended = self.partition.append_of_client(batch(epoch, sequence), &request);
+        let appended = self.partition.append_of_client(batch(epoch, sequence), &request, None);
         appended.map(|appended| appended.base_offset).map_err(|refusal| refusal.code)
     }
 

@@ -104,7 +104,7 @@ impl Encoder {
     }
 
     pub(crate) fn encode(&self, data: &RawValue, budget: &mut Budget) -> Result<Bytes> {
-        let string = || serde_json::from_str::<String>(data.get()).ok();
+        let string = || ottla_json::from_str::<String>(data.get()).ok();
         let bytes = match self {
             Self::Binary => string()
                 .and_then(|text| BASE64.decode(text).ok())

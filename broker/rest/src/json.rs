@@ -3,7 +3,6 @@
 use std::fmt;
 use std::marker::PhantomData;
 
-use ottla_schema::untrusted_json;
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
@@ -14,7 +13,7 @@ use crate::limits::TREE_TEXT_BYTES_MAX;
 
 /// Not for types that contain a `Value`: see [`tree`].
 pub(crate) fn parse<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T> {
-    serde_json::from_slice(text).map_err(|error| {
+    ottla_json::from_slice(text).map_err(|error| {
         if error.is_data() {
             Code::INVALID.because(format!("invalid request: {error}"))
         } else {
@@ -103,12 +102,12 @@ pub(crate) fn tree(json: &RawValue) -> Result<Value> {
             "a key or value with a schema can have at most {TREE_TEXT_BYTES_MAX} bytes of JSON"
         )));
     }
-    untrusted_json::from_slice(text).map_err(|error| Code::INVALID_PAYLOAD.because(error.to_string()))
+    ottla_json::from_slice(text).map_err(|error| Code::INVALID_PAYLOAD.because(error.to_string()))
 }
 
 /// The text of a setting. Clients send numbers and booleans with quotes or without.
 pub(crate) fn unquoted(json: &RawValue) -> String {
-    serde_json::from_str(json.get()).unwrap_or_else(|_| json.get().to_owned())
+    ottla_json::from_str(json.get()).unwrap_or_else(|_| json.get().to_owned())
 }
 
 #[cfg(test)]

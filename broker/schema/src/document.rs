@@ -272,7 +272,7 @@ impl Reader<'_> {
             "null" => Document::Null,
             "true" => Document::Boolean(true),
             "false" => Document::Boolean(false),
-            number if serde_json::from_str::<serde::de::IgnoredAny>(number).is_ok() => {
+            number if ottla_json::from_str::<serde::de::IgnoredAny>(number).is_ok() => {
                 Document::Number(number.into())
             }
             _ => return Err(self.expected("a value")),

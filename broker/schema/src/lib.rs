@@ -15,7 +15,6 @@ mod json;
 mod protobuf;
 mod schema;
 mod schema_type;
-pub mod untrusted_json;
 
 pub use budget::Budget;
 pub use error::SchemaError;

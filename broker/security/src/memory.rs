@@ -117,11 +117,6 @@ impl Memory {
         self.request_bytes.load(Ordering::Relaxed) >= self.max()
     }
 
-    /// Whether there are more who hold one answer each than there is memory for.
-    pub fn is_exhausted(&self) -> bool {
-        self.held.load(Ordering::Relaxed) / 2 >= self.max()
-    }
-
     /// Bytes held now.
     pub fn held(&self) -> usize {
         self.held.load(Ordering::Relaxed)
@@ -157,7 +152,7 @@ mod tests {
         let one = memory.charge(60_000);
         assert!(one.is_some() && !memory.is_full());
         let other = memory.charge(140_000);
-        assert!(memory.is_full() && memory.is_full_of_requests() && memory.is_exhausted());
+        assert!(memory.is_full() && memory.is_full_of_requests());
         drop(other);
         assert!(!memory.is_full() && !memory.is_full_of_requests());
         drop(one);

@@ -24,7 +24,7 @@ struct UnreadAnswer {
     close: CancellationToken,
 }
 
-/// The unread answers of all Kafka clients.
+/// The unread answers of all clients, on all ports.
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
     next_number: u64,
@@ -61,21 +61,7 @@ impl Recipient {
         if bytes < COUNTED_BYTES_MIN {
             return None;
         }
-        let memory = self.memory;
-        let mut ledger = memory.ledger.lock();
-        while ledger.bytes / 2 >= memory.max()
-            && let Some((_, oldest)) = ledger.answers.pop_first()
-        {
-            ledger.bytes -= oldest.bytes;
-            memory.stalled.add(usize::from(!oldest.close.is_cancelled()));
-            oldest.close.cancel();
-        }
-        let (number, account) = (ledger.next_number, (Arc::clone(&self.client), api));
-        ledger.next_number += 1;
-        ledger.bytes += bytes;
-        ledger.answers.insert(number, UnreadAnswer { bytes, close: self.close.clone() });
-        *ledger.counts.entry(account.clone()).or_default() += 1;
-        Some(AnswerCharge { memory, number, account, _charge: memory.charge_all(bytes) })
+        Some(AnswerCharge::new(self.memory, bytes, &self.close, Some((Arc::clone(&self.client), api))))
     }
 }
 
@@ -84,8 +70,36 @@ impl Recipient {
 pub struct AnswerCharge {
     memory: &'static Memory,
     number: u64,
-    account: Account,
+    /// `None`: it is on the gRPC port or an HTTP port.
+    account: Option<Account>,
     _charge: Charge,
+}
+
+impl AnswerCharge {
+    /// Counts an answer, and makes room for it. `close` ends its connection.
+    pub(super) fn new(
+        memory: &'static Memory,
+        bytes: usize,
+        close: &CancellationToken,
+        account: Option<Account>,
+    ) -> Self {
+        let mut ledger = memory.ledger.lock();
+        while ledger.bytes / 2 >= memory.max()
+            && let Some((_, oldest)) = ledger.answers.pop_first()
+        {
+            ledger.bytes -= oldest.bytes;
+            memory.stalled.add(usize::from(!oldest.close.is_cancelled()));
+            oldest.close.cancel();
+        }
+        let number = ledger.next_number;
+        ledger.next_number += 1;
+        ledger.bytes += bytes;
+        ledger.answers.insert(number, UnreadAnswer { bytes, close: close.clone() });
+        if let Some(account) = &account {
+            *ledger.counts.entry(account.clone()).or_default() += 1;
+        }
+        Self { memory, number, account, _charge: memory.charge_all(bytes) }
+    }
 }
 
 impl Drop for AnswerCharge {
@@ -94,10 +108,11 @@ impl Drop for AnswerCharge {
         if let Some(answer) = ledger.answers.remove(&self.number) {
             ledger.bytes -= answer.bytes;
         }
-        match ledger.counts.get_mut(&self.account) {
+        let Some(account) = &self.account else { return };
+        match ledger.counts.get_mut(account) {
             Some(count) if *count > 1 => *count -= 1,
             _ => {
-                ledger.counts.remove(&self.account);
+                ledger.counts.remove(account);
             }
         }
     }

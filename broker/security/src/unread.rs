@@ -2,7 +2,7 @@
 //!
 //! HTTP/2 lets a client send a thousand requests over one connection and read nothing, and an answer of the console can have 10 MB. These
 //! answers stay in memory. So they count towards `ottla.network.memory.bytes`, as those of Kafka clients do, and a connection that makes no
-//! progress is closed.
+//! progress is closed. So are those with the oldest answers when memory runs out (`recipient.rs`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -12,7 +12,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::Memory;
-use super::memory::{Charge, STALL_BYTES, STALL_LOOK};
+use super::memory::{STALL_BYTES, STALL_LOOK};
+use super::recipient::AnswerCharge;
 
 /// See the module. One for each connection.
 #[derive(Debug)]
@@ -62,7 +63,7 @@ impl Unread {
     /// Whether there is memory for another answer.
     pub fn has_room(&self) -> bool {
         let has_some = self.held_bytes.load(Ordering::Relaxed) > 0;
-        !(self.memory.is_exhausted() || (has_some && self.memory.is_full()))
+        !(has_some && self.memory.is_full())
     }
 
     /// Like [`Self::hold`], for the later parts of an answer that has begun.
@@ -74,7 +75,7 @@ impl Unread {
         if !self.is_watched.swap(true, Ordering::SeqCst) {
             tokio::spawn(Arc::clone(self).watch());
         }
-        let charge = self.memory.charge_all(bytes.len());
+        let charge = AnswerCharge::new(self.memory, bytes.len(), &self.stalled, None);
         Bytes::from_owner(Part { bytes, unread: Arc::clone(self), _charge: charge })
     }
 
@@ -108,7 +109,7 @@ impl Unread {
 struct Part {
     bytes: Bytes,
     unread: Arc<Unread>,
-    _charge: Charge,
+    _charge: AnswerCharge,
 }
 
 impl AsRef<[u8]> for Part {
@@ -146,10 +147,9 @@ mod tests {
         held.push(modest.hold(part()).unwrap());
         assert!(modest.hold(part()).is_none());
         held.push(greedy.count(part()));
-        assert!(
-            Arc::new(Unread::new(memory)).hold(part()).is_none(),
-            "twice the limit is the end for everybody"
-        );
+        assert!(Arc::new(Unread::new(memory)).hold(part()).is_some());
+        let closed = [&greedy, &modest].map(|unread| unread.stalled.is_cancelled());
+        assert_eq!(closed, [true, false], "at twice the limit, the oldest answer makes room");
         assert_eq!(held[0].slice(10..20), [7; 10][..]);
         drop(held);
         assert_eq!(memory.held(), 0);

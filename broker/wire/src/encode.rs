@@ -367,7 +367,7 @@ pub fn encode_request_frame(
 }
 
 /// Puts the length into the four bytes that were left for it.
-fn finish_frame(encoder: Encoder) -> Encoded<Segments> {
+pub(crate) fn finish_frame(encoder: Encoder) -> Encoded<Segments> {
     let length = encoder.length() - 4;
     let prefix = i32::try_from(length).map_err(|_| EncodeError(length))?.to_be_bytes();
     let mut segments = encoder.finish();

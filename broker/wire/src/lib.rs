@@ -2,6 +2,8 @@
 //! socket or thread.
 
 pub mod api;
+pub mod assignor;
+pub mod between_brokers;
 pub mod compression;
 pub mod decode;
 pub mod encode;
@@ -11,6 +13,7 @@ pub mod id;
 #[cfg(feature = "json")]
 mod json;
 pub mod messages;
+pub mod partitioner;
 pub mod persisted;
 pub mod records;
 pub mod text;

@@ -52,7 +52,7 @@ impl NewRecord {
     /// Reads `{"key", "value", "headers", "partition", "timestamp_ms"}`; all may be absent, and what `consume` adds to them
     /// (`topic`, `offset`) is passed over, so that what one cluster gave another can take.
     pub(crate) fn from_json(line: &str, typed: Typed) -> Result<Self, String> {
-        let value: Value = serde_json::from_str(line).map_err(|error| format!("not valid JSON: {error}"))?;
+        let value: Value = ottla_json::from_str(line).map_err(|error| format!("not valid JSON: {error}"))?;
         let Value::Object(fields) = value else { return Err("not a JSON object".to_owned()) };
         let mut record = Self::default();
         for (name, value) in fields {

@@ -92,7 +92,7 @@ impl Chosen {
     }
 
     fn encode(&self, text: &[u8]) -> Result<Bytes, String> {
-        let value = serde_json::from_slice(text).map_err(|error| format!("is not valid JSON: {error}"))?;
+        let value = ottla_json::from_slice(text).map_err(|error| format!("is not valid JSON: {error}"))?;
         let mut bytes = framing::prefix(self.id).to_vec();
         self.schema
             .encode(&value, &mut bytes, &mut Budget::default())

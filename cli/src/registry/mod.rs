@@ -151,7 +151,7 @@ impl Registry {
         if reply.error_code != 0 {
             return Err(RegistryError::Refused { code: reply.error_code, message: reply.message });
         }
-        serde_json::from_slice(&reply.body).map_err(|error| {
+        ottla_json::from_slice(&reply.body).map_err(|error| {
             RegistryError::Failed(Failure::new(format!("unexpected response to {method} {target}: {error}")))
         })
     }

@@ -119,7 +119,7 @@ pub(crate) fn guess_type(file: &Path, text: &str) -> SchemaType {
     match file.extension().and_then(|extension| extension.to_str()) {
         Some("avsc") => SchemaType::Avro,
         Some("proto") => SchemaType::Protobuf,
-        _ if serde_json::from_str(text).is_ok_and(is_json_schema) => SchemaType::Json,
+        _ if ottla_json::from_str(text).is_ok_and(is_json_schema) => SchemaType::Json,
         _ if text.trim_start().starts_with(['{', '[', '"']) => SchemaType::Avro,
         _ => SchemaType::Protobuf,
     }

@@ -12,6 +12,9 @@ pub const TRANSACTION_STATE: &str = "__transaction_state";
 /// What share groups have of partitions.
 pub const SHARE_GROUP_STATE: &str = "__share_group_state";
 
+/// The schema registry. For clients, it is a normal topic: they can mirror it, and another registry can use it.
+pub const SCHEMAS: &str = "_schemas";
+
 /// Whether clients are to treat a topic as internal.
 pub fn is_internal(name: &str) -> bool {
     [CONSUMER_OFFSETS, TRANSACTION_STATE, SHARE_GROUP_STATE].contains(&name)
@@ -78,11 +81,33 @@ pub fn new_topic(properties: &BTreeMap<String, String>, name: &str) -> proto::Ne
                 .collect(),
         };
     }
+    if name == SCHEMAS {
+        return schemas_topic(number("offsets.topic.replication.factor", 3));
+    }
     proto::NewTopic {
         name: name.to_owned(),
         partitions: -1,
         replication_factor: -1,
         assignments: Vec::new(),
         configs: Vec::new(),
+    }
+}
+
+/// The command that creates [`SCHEMAS`] with three replicas, or with one on each broker of a smaller cluster.
+pub fn schemas_topic(brokers: i32) -> proto::NewTopic {
+    let configs = [
+        ("cleanup.policy", "compact"),
+        ("unclean.leader.election.enable", "false"),
+        ("min.insync.replicas", if brokers >= 3 { "2" } else { "1" }),
+    ];
+    proto::NewTopic {
+        name: SCHEMAS.to_owned(),
+        partitions: 1,
+        replication_factor: brokers.clamp(1, 3),
+        assignments: Vec::new(),
+        configs: configs
+            .into_iter()
+            .map(|(name, value)| proto::ConfigValue { name: name.to_owned(), value: Some(value.to_owned()) })
+            .collect(),
     }
 }

@@ -35,6 +35,10 @@ def consume_group(bootstrap, topic, group, count, protocol="classic", security=N
     return records_of(NAME, _run("consume-group", bootstrap, topic, *more), count)
 
 
+def transform(bootstrap, topic, count):
+    _run("transform", bootstrap, topic, "-count", count)
+
+
 def _flags(security):
     if security is None:
         return []

@@ -35,7 +35,7 @@ const lineBytesMax = 1 << 20
 
 func main() {
 	if len(os.Args) < 2 {
-		fail(fmt.Errorf("usage: interop produce|consume|consume-group|apply -bootstrap … -topic …"))
+		fail(fmt.Errorf("usage: interop produce|consume|consume-group|transform|apply -bootstrap … -topic …"))
 	}
 	flags := flag.NewFlagSet(os.Args[1], flag.ExitOnError)
 	bootstrap := flags.String("bootstrap", "", "host:port,…")
@@ -75,6 +75,8 @@ func main() {
 			options = append(options, kgo.WithContext(context.WithValue(ctx, "opt_in_kafka_next_gen_balancer_beta", true)))
 		}
 		err = consume(ctx, options, *count, true)
+	case "transform":
+		err = transform(ctx, options, *topic, *count)
 	case "apply":
 		err = apply(*bootstrap)
 	default:

@@ -5,5 +5,5 @@ use serde::de::DeserializeOwned;
 use super::answer::ApiError;
 
 pub(super) fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
-    serde_json::from_slice(body).map_err(|error| ApiError::invalid(format!("the body is not valid: {error}")))
+    ottla_json::from_slice(body).map_err(|error| ApiError::invalid(format!("the body is not valid: {error}")))
 }

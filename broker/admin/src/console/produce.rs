@@ -79,7 +79,7 @@ async fn bytes_of(
             BASE64.decode(text.trim()).map_err(|error| invalid(format!("is not valid base64: {error}")))?
         }
         Some(Content::Json(text)) => {
-            let value = serde_json::from_str(&text)
+            let value = ottla_json::from_str(&text)
                 .map_err(|error| invalid(format!("is not valid JSON: {error}")))?;
             let (context, subject) = (console.context()?, format!("{topic}-{side}"));
             let latest = context.schema_version(identity, &subject, None).await?;

@@ -170,7 +170,7 @@ impl<'a> Registry<'a> {
         let call = Call { method: "GET".to_owned(), target, body: Bytes::new() };
         match self.context.ask_registry(&self.identity, call).await {
             Err(refusal) if refusal.status() == 404 => Ok(None),
-            answer => serde_json::from_slice(&answer?).map_err(|error| {
+            answer => ottla_json::from_slice(&answer?).map_err(|error| {
                 ApiError::of_code(
                     ErrorCode::UnknownServerError,
                     format!("unexpected response from the schema registry: {error}"),

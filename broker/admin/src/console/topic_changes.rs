@@ -20,7 +20,7 @@ pub(super) const CONFIGS_MAX: usize = 200;
 
 /// A body that is a JSON object whose fields are all known.
 pub(super) fn object(body: &Bytes, known: &[&str]) -> Result<Map<String, Value>, ApiError> {
-    let value = serde_json::from_slice(body)
+    let value = ottla_json::from_slice(body)
         .map_err(|error| ApiError::invalid(format!("the body is not valid JSON: {error}")))?;
     let Value::Object(fields) = value else {
         return Err(ApiError::invalid("the body must be a JSON object"));

@@ -4,7 +4,7 @@
 //!
 //! | a login | waits |
 //! |---|---|
-//! | with a password that was right before | not at all |
+//! | with a password that was right before, at this address | not at all |
 //! | of a user who has failed often at this address | longer after each failure, one attempt after another |
 //! | of another user at an address with many failures | until the one place of such addresses is free |
 //! | any other | until a place is free |
@@ -52,7 +52,7 @@ pub(super) struct Guesses {
     /// Seals are made with it; `None`: there were no random bytes, and no password is remembered.
     key: Option<hmac::Key>,
     /// Seals of right passwords, and when they were last used.
-    right: Mutex<HashMap<Seal, Instant>>,
+    right: Mutex<HashMap<(IpAddr, Seal), Instant>>,
 }
 
 /// The right to check a password now.
@@ -134,15 +134,16 @@ impl Guesses {
         context.sign().as_ref().try_into().ok()
     }
 
-    /// Whether a login was right before, and nothing has changed since.
-    pub(super) fn was_right(&self, seal: Option<&Seal>) -> bool {
+    /// Whether a login was right before, and nothing has changed since. It must come from the same address: this answer takes no turn,
+    /// so anybody else could try passwords against it at full speed.
+    pub(super) fn was_right(&self, address: IpAddr, seal: Option<&Seal>) -> bool {
         let mut right = self.right.lock();
-        let used = seal.and_then(|seal| right.get_mut(seal));
+        let used = seal.and_then(|seal| right.get_mut(&(address, *seal)));
         used.map(|used| *used = Instant::now()).is_some()
     }
 
     /// A password was right.
-    pub(super) fn succeeded(&self, seal: Option<Seal>) {
+    pub(super) fn succeeded(&self, address: IpAddr, seal: Option<Seal>) {
         let Some(seal) = seal else { return };
         let mut right = self.right.lock();
         if right.len() >= RIGHT_MAX
@@ -150,7 +151,7 @@ impl Guesses {
         {
             right.remove(&oldest);
         }
-        right.insert(seal, Instant::now());
+        right.insert((address, seal), Instant::now());
     }
 }
 
@@ -198,16 +199,17 @@ mod tests {
         let guesses = Guesses::default();
         let seal = |parts: &[&str]| guesses.seal(parts.iter().map(|part| part.as_bytes()));
         let right = seal(&["alice", "secret", "key"]);
-        assert!(!guesses.was_right(right.as_ref()));
-        guesses.succeeded(right);
-        assert!(guesses.was_right(right.as_ref()));
+        assert!(!guesses.was_right(PROXY, right.as_ref()));
+        guesses.succeeded(PROXY, right);
+        assert!(guesses.was_right(PROXY, right.as_ref()));
+        assert!(!guesses.was_right(IpAddr::from([10, 0, 0, 2]), right.as_ref()));
         for other in
             [&["alice", "secret", "new key"][..], &["alice", "secretkey"], &["alice", "other", "key"]]
         {
-            assert!(!guesses.was_right(seal(other).as_ref()));
+            assert!(!guesses.was_right(PROXY, seal(other).as_ref()));
         }
         for number in 0..RIGHT_MAX * 2 {
-            guesses.succeeded(seal(&[&number.to_string()]));
+            guesses.succeeded(PROXY, seal(&[&number.to_string()]));
         }
         assert_eq!(guesses.right.lock().len(), RIGHT_MAX);
     }

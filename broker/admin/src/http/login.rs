@@ -19,6 +19,7 @@ use std::time::Duration;
 use axum::http::{HeaderMap, Uri, header};
 use ottla_api::identity::Identity;
 use ottla_link::Clock;
+use ottla_link::control_runtime::aside;
 use ottla_link::log_limit::{LogLimit, cut};
 use ottla_security::sasl::{Mechanism, SaslSettings};
 use ottla_security::{NodeSecurity, Principal};
@@ -180,21 +181,20 @@ impl Login {
     ) -> Result<(), LoginError> {
         let sealed = || passwords::seal(&self.guesses, security, user, password);
         // Clients send the password with each request.
-        if self.guesses.was_right(sealed().as_ref()) {
+        if self.guesses.was_right(address.ip(), sealed().as_ref()) {
             return Ok(());
         }
         let turn = self.guesses.turn(address.ip(), user).await?;
         let began = Instant::now();
         let before = sealed();
         // Another request of the same client may have been first.
-        if self.guesses.was_right(before.as_ref()) {
+        if self.guesses.was_right(address.ip(), before.as_ref()) {
             return Ok(());
         }
-        let (node, name, given) = (Arc::clone(security), user.to_owned(), password.to_owned());
-        let checked = tokio::task::spawn_blocking(move || passwords::is_right(&node, &name, &given)).await;
-        if checked.unwrap_or(false) {
+        // No await until the failure is counted: a caller that hangs up would give its turn back while we still compute.
+        if aside(|| passwords::is_right(security, user, password)) {
             // If the credentials have changed meanwhile, nobody knows which ones the password was compared with.
-            self.guesses.succeeded(before.filter(|before| sealed().as_ref() == Some(before)));
+            self.guesses.succeeded(address.ip(), before.filter(|before| sealed().as_ref() == Some(before)));
             return Ok(());
         }
         self.guesses.failed(address.ip(), user);

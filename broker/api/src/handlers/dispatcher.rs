@@ -141,15 +141,32 @@ impl Dispatcher {
 
     /// Handles one request frame (without its length).
     pub fn dispatch(&self, client: &mut Client, frame: Bytes) -> Answer {
-        let started = Instant::now();
         let request_bytes = frame.len();
         let mut decoder = Decoder::new(frame).with_items_max(self.items_max);
         let header = match RequestHeader::decode(&mut decoder) {
             Ok(header) => header,
             Err(error) => return Answer::Close(format!("the request header is not valid: {error}")),
         };
+        self.handle(client, header, decoder, request_bytes)
+    }
+
+    /// Handles a request that has come inside another one.
+    pub(super) fn dispatch_body(&self, client: &mut Client, header: RequestHeader, body: Bytes) -> Answer {
+        let request_bytes = body.len();
+        self.handle(client, header, Decoder::new(body).with_items_max(self.items_max), request_bytes)
+    }
+
+    fn handle(
+        &self,
+        client: &mut Client,
+        header: RequestHeader,
+        mut decoder: Decoder,
+        request_bytes: usize,
+    ) -> Answer {
+        let started = Instant::now();
         let Some(api_key) = ApiKey::from_code(header.api_key).filter(|key| SERVED.contains(key)) else {
-            return Answer::Close(format!("API key {} is not supported", header.api_key));
+            return super::between_brokers::handle(self, client, &header, &mut decoder)
+                .unwrap_or_else(|| Answer::Close(format!("API key {} is not supported", header.api_key)));
         };
         let call = Call {
             api_key,

@@ -16,6 +16,7 @@ mod alter_user_scram_credentials;
 mod answer;
 mod api_versions;
 pub mod authorization;
+mod between_brokers;
 mod client;
 mod config_changes;
 mod consumer_group_describe;

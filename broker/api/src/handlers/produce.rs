@@ -10,12 +10,16 @@
 //!
 //! A few kilobytes can hold so many records, or so large ones, that checking them takes long. Such batches wait until it is the client's
 //! turn, and the connection dispatches nothing else meanwhile either. Other clients are not delayed.
+//!
+//! If the topic requires schemas and this broker does not know a schema id, the batch waits in the same way, until the broker has read
+//! the newest schemas. The producer may have registered it on another broker a moment ago.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_coordinator_runtime::log::fate;
+use ottla_coordinator_runtime::schemas::Patience;
 use ottla_link::control_runtime::aside;
 use ottla_metadata::internal_topics::is_internal;
 use ottla_partitions::{
@@ -52,6 +56,7 @@ const ADMIN_CLIENT: &str = "__admin_client";
 const CHECKED_QUICKLY_BYTES_MAX: u64 = 8 << 20;
 /// Why a client has to send large batches again.
 const TOO_MUCH_WAITS: &str = "too many large batches of this client wait to be checked";
+const NO_REGISTRY: &str = "cannot check the schema ids: the schema registry is not available";
 
 /// A partition that has not acknowledged its records yet.
 struct Open {
@@ -149,11 +154,14 @@ fn append(
         let (turns, asker) = (&Arc::clone(&append.context).large_batches, Asker::from(&call));
         if let Some(waits) = turns.wait_with(&asker, call.request_bytes) {
             let memory = Memory::of_process().charge(call.request_bytes);
+            let needs_schemas = append.large.iter().any(|large| large.replica.schema_validation().is_some());
+            let has_caught_up = needs_schemas && append.context.schemas.try_to_catch_up().await;
+            let patience = if has_caught_up { Patience::CaughtUp } else { Patience::Behind };
             let first = turns.first_in_queue(&asker).await;
             for large in std::mem::take(&mut append.large) {
                 // A request can have thousands of them: others come in between.
                 let turn = turns.next().await;
-                aside(|| append.large(large, &mut response));
+                aside(|| append.large(large, patience, &mut response));
                 drop(turn);
             }
             // The client's next request can begin while followers copy this one's records.
@@ -346,7 +354,7 @@ impl Append {
             Ok(request) => request,
             Err(code) => return self.refused(index, ProduceRefusal::from(code)),
         };
-        match replica.append_quickly(records, &request) {
+        match append_quickly(&self.context, replica, records, &request) {
             ClientAppend::Over(appended) => self.appended(place, replica, length, appended),
             ClientAppend::Large(records) => {
                 // To find that out took as long as to check a small batch.
@@ -383,12 +391,12 @@ impl Append {
     }
 
     /// Appends records that take long to check, and completes the response.
-    fn large(&mut self, large: Large, response: &mut ProduceResponse) {
+    fn large(&mut self, large: Large, patience: Patience, response: &mut ProduceResponse) {
         let Large { topic, partition, replica, records } = large;
         let (place, length) = ((topic, partition), records.len());
         let answer = match self.request(place) {
             Ok(request) => {
-                let appended = replica.append_of_client(records, &request);
+                let appended = append_slowly(&self.context, &replica, records, &request, patience);
                 self.appended(place, &replica, length, appended)
             }
             Err(code) => self.refused(replica.index(), ProduceRefusal::from(code)),
@@ -465,6 +473,45 @@ impl Append {
             ..Default::default()
         }
     }
+}
+
+fn append_quickly(
+    context: &BrokerContext,
+    replica: &Partition,
+    records: Bytes,
+    request: &ClientRequest,
+) -> ClientAppend {
+    let Some(demands) = replica.schema_validation() else {
+        return replica.append_quickly(records, request, None);
+    };
+    let mut inspector = context.schemas.inspector(replica.topic(), demands, Patience::None);
+    match replica.append_quickly(records.clone(), request, Some(&mut inspector)) {
+        ClientAppend::Over(Err(refusal)) => {
+            if inspector.finish() {
+                ClientAppend::Over(Err(refusal))
+            } else {
+                ClientAppend::Large(records)
+            }
+        }
+        other => other,
+    }
+}
+
+fn append_slowly(
+    context: &BrokerContext,
+    replica: &Partition,
+    records: Bytes,
+    request: &ClientRequest,
+    patience: Patience,
+) -> Result<AppendedRecords, ProduceRefusal> {
+    let Some(demands) = replica.schema_validation() else {
+        return replica.append_of_client(records, request, None);
+    };
+    let mut inspector = context.schemas.inspector(replica.topic(), demands, patience);
+    let appended = replica.append_of_client(records.clone(), request, Some(&mut inspector));
+    appended.map_err(
+        |refusal| if inspector.finish() { refusal } else { replica.refuse_for_now(&records, NO_REGISTRY) },
+    )
 }
 
 /// Completes the response with the answer for a partition.

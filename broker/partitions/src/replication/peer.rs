@@ -5,9 +5,12 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::pin::pin;
+use std::task::{Context, Waker};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use ottla_wire::between_brokers::{BrokerRequest, request_frame};
 use ottla_wire::decode::{DecodeError, Decoder};
 use ottla_wire::encode::encode_request_frame;
 use ottla_wire::messages::{Message, Request, SaslAuthenticateRequest, SaslHandshakeRequest};
@@ -193,27 +196,62 @@ impl Peer {
 
     /// Sends a request; [`Peer::receive`] reads the answer.
     pub async fn send<R: Request>(&mut self, request: &R, version: i16) -> Result<(), PeerError> {
-        if self.unanswered.is_empty() && self.login_due.is_some_and(|due| due <= Instant::now()) {
-            self.log_in().await?;
-        }
+        self.renew_login().await?;
         self.send_now(request, version).await
     }
 
+    async fn renew_login(&mut self) -> Result<(), PeerError> {
+        if self.unanswered.is_empty() && self.login_due.is_some_and(|due| due <= Instant::now()) {
+            self.log_in().await?;
+        }
+        Ok(())
+    }
+
+    /// Whether an idle connection is still open, as far as we know without waiting.
+    pub fn is_open(&mut self) -> bool {
+        pin!(self.stream.read_u8()).poll(&mut Context::from_waker(Waker::noop())).is_pending()
+    }
+
     async fn send_now<R: Request>(&mut self, request: &R, version: i16) -> Result<(), PeerError> {
+        let frame =
+            encode_request_frame(R::KEY, version, self.next_correlation_id, Some(&self.client_id), request)
+                .map_err(|error| self.protocol(&error.to_string()))?;
+        self.write(frame.into_bytes(), R::KEY.response_header_version(version)).await
+    }
+
+    /// Sends a frame that has the next correlation id.
+    async fn write(&mut self, bytes: Bytes, response_header_version: i16) -> Result<(), PeerError> {
         let correlation_id = self.next_correlation_id;
         self.next_correlation_id = self.next_correlation_id.wrapping_add(1);
-        let frame = encode_request_frame(R::KEY, version, correlation_id, Some(&self.client_id), request)
-            .map_err(|error| self.protocol(&error.to_string()))?;
-        let bytes = frame.into_bytes();
         self.stream.write_all(&bytes).await.map_err(|source| self.io(source))?;
         // Encrypted data may still be in this process.
         self.stream.flush().await.map_err(|source| self.io(source))?;
-        self.unanswered.push_back((correlation_id, R::KEY.response_header_version(version)));
+        self.unanswered.push_back((correlation_id, response_header_version));
         Ok(())
     }
 
     /// Reads the next answer. May be dropped at any time without losing a byte: what has arrived stays here.
     pub async fn receive<R: Request>(&mut self, version: i16) -> Result<R::Response, PeerError> {
+        self.receive_with(|decoder| R::Response::decode(decoder, version)).await
+    }
+
+    /// One request that only Ottla's brokers know. `read` gets what follows the correlation id of the response.
+    pub async fn call_broker<T>(
+        &mut self,
+        request: &impl BrokerRequest,
+        read: impl FnOnce(&mut Decoder) -> Result<T, DecodeError>,
+    ) -> Result<T, PeerError> {
+        self.renew_login().await?;
+        let frame = request_frame(self.next_correlation_id, &self.client_id, request)
+            .map_err(|error| self.protocol(&error.to_string()))?;
+        self.write(frame, 0).await?;
+        self.receive_with(read).await
+    }
+
+    async fn receive_with<T>(
+        &mut self,
+        body: impl FnOnce(&mut Decoder) -> Result<T, DecodeError>,
+    ) -> Result<T, PeerError> {
         if self.unanswered.is_empty() {
             return Err(self.protocol("the response does not match any request"));
         }
@@ -225,7 +263,7 @@ impl Peer {
             }
         };
         let (correlation_id, header_version) = self.unanswered.pop_front().unwrap_or_default();
-        self.decode::<R>(frame, correlation_id, header_version, version)
+        self.decode(frame, correlation_id, header_version, body)
     }
 
     /// One request and its answer.
@@ -259,22 +297,22 @@ impl Peer {
         }
     }
 
-    fn decode<R: Request>(
+    fn decode<T>(
         &self,
         mut frame: Bytes,
         correlation_id: i32,
         header_version: i16,
-        version: i16,
-    ) -> Result<R::Response, PeerError> {
+        body: impl FnOnce(&mut Decoder) -> Result<T, DecodeError>,
+    ) -> Result<T, PeerError> {
         if frame.len() < 4 || frame.get_i32() != correlation_id {
             return Err(self.protocol("the response belongs to another request"));
         }
         let mut decoder = Decoder::new(frame);
-        let read = |decoder: &mut Decoder| -> Result<R::Response, DecodeError> {
+        let read = |decoder: &mut Decoder| -> Result<T, DecodeError> {
             if header_version >= 1 {
                 decoder.skip_tagged_fields()?;
             }
-            R::Response::decode(decoder, version)
+            body(decoder)
         };
         read(&mut decoder).map_err(|error| self.protocol(&error.to_string()))
     }

@@ -102,7 +102,7 @@ impl JsonSchema {
         });
         budget.spend(values.sum::<usize>().saturating_mul(STEPS_PER_VALUE))?;
         budget.spend_on_bytes(bytes.len())?;
-        crate::untrusted_json::from_slice(bytes)
+        ottla_json::from_slice(bytes)
             .map_err(|error| SchemaError::Mismatch(format!("the data is not JSON: {error}")))
     }
 }

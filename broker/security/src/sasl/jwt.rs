@@ -36,7 +36,7 @@ impl<'a> Jwt<'a> {
         let (header, claims) = signed.split_once('.').ok_or("the token does not have three parts")?;
         let document = |part: &str| -> Result<Value, String> {
             let bytes = BASE64.decode(part).map_err(|_| "the token is not valid base64".to_owned())?;
-            let members = serde_json::from_slice::<Members>(&bytes);
+            let members = ottla_json::from_slice::<Members>(&bytes);
             members.map(|members| Value::Object(members.0)).map_err(|_| {
                 "the token does not contain a JSON object, or a name occurs twice in it".to_owned()
             })
@@ -176,7 +176,7 @@ pub struct KeySet(Vec<Key>);
 impl KeySet {
     /// Reads a JWK Set. Keys of other kinds or uses are left out.
     pub fn parse(document: &[u8]) -> Result<Self, String> {
-        let document: Value = serde_json::from_slice(document)
+        let document: Value = ottla_json::from_slice(document)
             .map_err(|error| format!("the keys are not valid JSON: {error}"))?;
         let keys = document["keys"].as_array().ok_or("the document has no 'keys'")?;
         Ok(Self(keys.iter().take(KEYS_MAX).filter_map(key).collect()))

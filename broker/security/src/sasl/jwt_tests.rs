@@ -138,3 +138,13 @@ fn keys_for_other_purposes_verify_no_token() {
     assert_eq!([count("use", json!("sig")), count("key_ops", json!(["verify"]))], [1; 2]);
     assert_eq!([count("use", json!("enc")), count("key_ops", json!(["encrypt"]))], [0; 2]);
 }
+
+/// With more levels, this could overflow the stack before the signature is checked.
+#[test]
+fn a_string_in_a_token_is_not_parsed_as_a_document() {
+    let token = |claim: Value| {
+        format!("{}.{}.", BASE64.encode(r#"{"alg":"none"}"#), BASE64.encode(json!({"x": claim}).to_string()))
+    };
+    assert!(Jwt::parse(&token(json!({"other": "[[]]"}))).is_ok());
+    assert!(Jwt::parse(&token(json!({"$serde_json::private::RawValue": "[[]]"}))).is_err());
+}

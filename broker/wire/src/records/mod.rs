@@ -4,13 +4,16 @@
 //! checksum, and changes the offset and the leader epoch in place. [`iterate`] reads the records of a batch, [`build`] writes
 //! batches, [`control`] handles the markers that end a transaction, and [`validate`] checks what a producer has sent.
 
+mod aborted;
 pub mod batch;
 pub mod build;
 pub mod control;
+pub mod inspect;
 pub mod iterate;
 mod source;
 pub mod validate;
 
+pub use aborted::Aborted;
 pub use batch::{
     BATCH_OVERHEAD_BYTES, BatchError, BatchHeader, HEADER_BYTES, TimestampType, checksum, log_append_time,
     set_base_offset, set_max_timestamp, set_partition_leader_epoch, verify_crc,

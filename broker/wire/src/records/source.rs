@@ -49,6 +49,9 @@ pub(crate) trait Source {
     /// Passes over bytes without copying them.
     fn skip(&mut self, bytes: usize) -> Result<(), RecordError>;
 
+    /// The next bytes, as far as they are in memory.
+    fn buffered(&self) -> &[u8];
+
     /// Bytes passed so far.
     fn position(&self) -> u64;
 
@@ -113,6 +116,11 @@ impl<'a> SliceSource<'a> {
 }
 
 impl Source for SliceSource<'_> {
+    #[inline]
+    fn buffered(&self) -> &[u8] {
+        &self.bytes[self.at..]
+    }
+
     #[inline]
     fn read_byte(&mut self) -> Result<u8, RecordError> {
         let byte = *self.bytes.get(self.at).ok_or(RecordError::Truncated)?;
@@ -191,6 +199,11 @@ impl<R: Read> StreamSource<R> {
 }
 
 impl<R: Read> Source for StreamSource<R> {
+    #[inline]
+    fn buffered(&self) -> &[u8] {
+        &self.buffer[self.at..self.end]
+    }
+
     #[inline]
     fn read_byte(&mut self) -> Result<u8, RecordError> {
         if self.at == self.end && !self.fill()? {

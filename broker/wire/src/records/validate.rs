@@ -13,6 +13,7 @@ use super::batch::{
     BATCH_OVERHEAD_BYTES, BatchError, BatchHeader, HEADER_BYTES, NO_TIMESTAMP, TimestampType, crc_of,
 };
 use super::build::{length_of, seal};
+use super::inspect::{Field, Inspector, Look};
 use super::iterate::{self, DECOMPRESSED_BYTES_MAX, begin_record, end_record, header_count, nullable_length};
 use super::source::{RecordError, SliceSource, Source};
 use crate::compression::{self, Codec, CompressionError};
@@ -184,6 +185,22 @@ pub struct ValidatedBatch {
 
 /// Decides about the `records` of one partition of a produce request.
 pub fn validate_produce(records: &[u8], rules: &ProduceRules) -> Result<ValidatedBatch, Refusal> {
+    validate(records, rules, ())
+}
+
+/// Does the same. If there is an inspector, it has to accept every record too.
+pub fn validate_inspected(
+    records: &[u8],
+    rules: &ProduceRules,
+    inspector: Option<&mut dyn Inspector>,
+) -> Result<ValidatedBatch, Refusal> {
+    match inspector {
+        Some(inspector) => validate(records, rules, inspector),
+        None => validate_produce(records, rules),
+    }
+}
+
+fn validate(records: &[u8], rules: &ProduceRules, look: impl Look) -> Result<ValidatedBatch, Refusal> {
     let header = check_structure(records)?;
     let codec = header.codec().map_err(|error| Refusal::invalid(error.to_string()))?;
     if codec == Codec::Zstd && !rules.zstd_allowed {
@@ -206,12 +223,12 @@ pub fn validate_produce(records: &[u8], rules: &ProduceRules) -> Result<Validate
     let plain_bytes = match codec {
         // What came plain was not grown: max.message.bytes is its limit.
         Codec::None => {
-            walk.records(&mut SliceSource::new(bytes), u64::MAX)?;
+            walk.records(&mut SliceSource::new(bytes), u64::MAX, look)?;
             bytes.len() as u64
         }
         codec => {
             let mut plain = iterate::stream(codec, bytes, rules.plain_bytes_max(bytes.len()))?;
-            walk.records(&mut plain, rules.record_bytes_max)?;
+            walk.records(&mut plain, rules.record_bytes_max, look)?;
             plain.position()
         }
     };
@@ -330,7 +347,12 @@ impl<'a> Walk<'a> {
         }
     }
 
-    fn records<S: Source>(&mut self, source: &mut S, record_bytes_max: u64) -> Result<(), Refusal> {
+    fn records<S: Source>(
+        &mut self,
+        source: &mut S,
+        record_bytes_max: u64,
+        mut look: impl Look,
+    ) -> Result<(), Refusal> {
         let check_times = self.rules.timestamp_type == TimestampType::CreateTime;
         for index in 0..self.header.record_count {
             let end = begin_record(source)?;
@@ -350,21 +372,25 @@ impl<'a> Walk<'a> {
                 )));
             }
             let key = nullable_length(source, end)?;
-            source.skip(key.unwrap_or(0))?;
+            look.pass(source, Field::Key, key)?;
             let value = nullable_length(source, end)?;
-            source.skip(value.unwrap_or(0))?;
+            look.pass(source, Field::Value, value)?;
             let headers = header_count(source, end)?;
             self.headers_left =
                 self.headers_left.checked_sub(headers as u64).ok_or_else(|| self.too_many_headers())?;
             for _ in 0..headers {
                 let key = nullable_length(source, end)?.ok_or(RecordError::NegativeLength(-1))?;
-                source.skip(key)?;
+                look.pass(source, Field::HeaderKey, Some(key))?;
                 let value = nullable_length(source, end)?;
-                source.skip(value.unwrap_or(0))?;
+                look.pass(source, Field::HeaderValue, value)?;
             }
             end_record(source, end)?;
             if key.is_none() && self.rules.keys_required {
                 self.record_error(index, "every record in a compacted topic must have a key".to_owned());
+            } else if self.error_count < RECORD_ERRORS_MAX
+                && let Err(message) = look.verdict()
+            {
+                self.record_error(index, message);
             }
             if check_times {
                 self.timestamp(index, timestamp);

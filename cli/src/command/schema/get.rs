@@ -82,7 +82,7 @@ impl Get {
 /// JSON on several lines, unless that would change how a number is written: the result must still be the same schema.
 fn indented(text: &str) -> String {
     let is_exact = |value: &Value| serde_json::to_string(value).is_ok_and(|again| again == text);
-    let value = serde_json::from_str(text).ok().filter(is_exact);
+    let value = ottla_json::from_str(text).ok().filter(is_exact);
     value.map_or_else(|| text.to_owned(), |value| format!("{value:#}"))
 }
 

@@ -34,7 +34,7 @@ impl Delete {
         if self.yes {
             Ok(())
         } else {
-            confirm(&format!("delete {} and all its records?", self.names.join(", ")))
+            confirm(&format!("delete {}, including all records?", self.names.join(", ")))
         }
     }
 

@@ -237,7 +237,7 @@ struct Voter {
 /// Who votes, by the file beside the log: the record that says it may have been given up with an old segment.
 fn voters(directory: &Path) -> Option<std::collections::BTreeSet<i32>> {
     let text = std::fs::read(directory.join("quorum-state")).ok()?;
-    let state: QuorumState = serde_json::from_slice(&text).ok()?;
+    let state: QuorumState = ottla_json::from_slice(&text).ok()?;
     (!state.current_voters.is_empty())
         .then(|| state.current_voters.iter().map(|voter| voter.voter_id).collect())
 }

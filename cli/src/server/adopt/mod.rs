@@ -308,7 +308,7 @@ fn without_settings(found: Found, node_id: i32) -> anyhow::Result<OnDisk> {
         for place in &places {
             on_disk.partition((id, place.partition), node_id, Some(place), &KafkaPartition::default());
         }
-        if internal_topics::is_internal(&name) {
+        if internal_topics::is_internal(&name) || name == internal_topics::SCHEMAS {
             let defaults = internal_topics::new_topic(&BTreeMap::new(), &name).configs;
             for config in defaults.iter().filter(|config| KEPT_BY.contains(&config.name.as_str())) {
                 on_disk.records.push(setting(ResourceType::Topic, &name, &config.name, config.value()));

@@ -124,6 +124,7 @@ fn without_a_readable_log_topics_come_from_the_directories_and_nothing_is_delete
     std::fs::remove_dir_all(missing.path("__cluster_metadata-0")).unwrap();
     missing.partition("__consumer_offsets-0", "CQAAAAAAAAAAAAAAAAAAAA");
     missing.partition("__share_group_state-0", "CgAAAAAAAAAAAAAAAAAAAA");
+    missing.partition("_schemas-0", "CwAAAAAAAAAAAAAAAAAAAA");
     let damaged = Disk::new();
     damaged.change("__cluster_metadata-0/00000000000000000064.log", |bytes| bytes[200] ^= 1);
     let gone = Disk::new();
@@ -137,6 +138,7 @@ fn without_a_readable_log_topics_come_from_the_directories_and_nothing_is_delete
     }
     let image = missing.adopt(&[]).unwrap();
     assert_eq!(value(&image, ResourceType::Topic, "__consumer_offsets", "cleanup.policy"), Some("compact"));
+    assert_eq!(value(&image, ResourceType::Topic, "_schemas", "cleanup.policy"), Some("compact"));
     let share_states = |name| value(&image, ResourceType::Topic, "__share_group_state", name);
     assert_eq!((share_states("cleanup.policy"), share_states("retention.ms")), (Some("delete"), Some("-1")));
     // What rules protected is not opened to everybody.

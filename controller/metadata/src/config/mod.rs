@@ -7,6 +7,7 @@ mod agreed;
 mod describe;
 mod node;
 mod replaced;
+mod schema_validation;
 mod sources;
 mod topic_config;
 mod validate;
@@ -24,6 +25,7 @@ pub use describe::{
 pub use node::{assignors, get_bool, get_f64, get_i32, get_i64, get_list, get_string, node_value};
 use ottla_proto::metadata::ResourceType;
 pub use replaced::replacement_note;
+pub use schema_validation::{SchemaValidation, SubjectStrategy};
 pub use sources::{
     CLEANUP_ENABLE, ConfigSource, broker_value, cleans_up, group_value, min_insync_replicas, topic_value,
     unclean_leader_election_enable,

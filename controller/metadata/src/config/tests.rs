@@ -3,8 +3,8 @@
 use super::*;
 
 const KINDS: [(ConfigKind, &str, usize); 4] = [
-    (ConfigKind::Broker, include_str!("broker.tsv"), 402),
-    (ConfigKind::Topic, include_str!("topic.tsv"), 38),
+    (ConfigKind::Broker, include_str!("broker.tsv"), 407),
+    (ConfigKind::Topic, include_str!("topic.tsv"), 46),
     (ConfigKind::Group, include_str!("group.tsv"), 27),
     (ConfigKind::ClientMetrics, include_str!("client_metrics.tsv"), 3),
 ];

@@ -4,19 +4,15 @@ import com.google.protobuf.DescriptorProtos.FileDescriptorSet;
 import com.google.protobuf.Descriptors.FileDescriptor;
 import com.google.protobuf.DynamicMessage;
 import com.google.protobuf.util.JsonFormat;
-import io.confluent.kafka.schemaregistry.utils.JacksonMapper;
 import io.confluent.kafka.serializers.protobuf.KafkaProtobufDeserializer;
 import io.confluent.kafka.serializers.protobuf.KafkaProtobufSerializer;
 import java.util.Map;
-import org.apache.pinot.shaded.com.fasterxml.jackson.databind.DeserializationFeature;
 
 /** Confluent's Protobuf serialisers. ../__init__.py describes the lines that this program reads and prints. */
 public class Protobuf {
     private static final ObjectMapper JSON = new ObjectMapper();
 
     public static void main(String[] arguments) throws Exception {
-        // This old client fails on fields that newer registries answer with, such as "guid". Later versions ignore them.
-        JacksonMapper.INSTANCE.disable(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES);
         for (JsonNode request : JSON.readerFor(JsonNode.class).<JsonNode>readValues(System.in).readAll()) {
             var settings = Map.of("schema.registry.url", request.get("url").asText());
             System.out.println(JSON.writeValueAsString(request.has("bytes") ? read(settings, request) : write(settings, request)));
