@@ -1,5 +1,5 @@
 # syntax=docker/dockerfile:1
-# The image of Ottla: one static binary and nothing else. Build it in the top directory of the repository:
+# The Ottla image: one static binary and nothing else. Build it in the root of the repository:
 #
 #   docker build -f deploy/Dockerfile -t ottla .
 #

@@ -1,5 +1,5 @@
-# Three nodes on one machine; each is broker and controller. README.md in this folder explains how to use it.
-# Works with docker compose v2 and with docker-compose 1.29. Change ports, host name and image in the file .env.
+# Three nodes on one machine; each is both a broker and a controller. README.md in this folder explains how to use it.
+# Works with docker compose v2 and with docker-compose 1.29. Change the ports, hostname and image in .env.
 
 x-node: &node
   image: ${OTTLA_IMAGE}
@@ -24,7 +24,7 @@ x-environment: &environment
   OTTLA_PROCESS_ROLES: broker,controller
   OTTLA_CONTROLLER_QUORUM_VOTERS: 1@ottla-1:9093,2@ottla-2:9093,3@ottla-3:9093
   OTTLA_CONTROLLER_LISTENER_NAMES: CONTROLLER
-  # Brokers and other containers use INSIDE; the published ports lead to OUTSIDE. Clients get the addresses of the
+  # Brokers and other containers use INSIDE; the published ports map to OUTSIDE. Clients get the addresses of the
   # listener that they connected to.
   OTTLA_LISTENERS: INSIDE://:19092,OUTSIDE://:9092,CONTROLLER://:9093
   OTTLA_LISTENER_SECURITY_PROTOCOL_MAP: INSIDE:PLAINTEXT,OUTSIDE:PLAINTEXT,CONTROLLER:PLAINTEXT

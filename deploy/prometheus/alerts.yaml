@@ -1,5 +1,5 @@
 # Alerts for an Ottla cluster. docs/runbook.md has a section for each alert; alerts_test.yaml has the tests.
-# `page`: act now, because clients fail or one more fault loses data. `ticket`: act this week.
+# `page`: act now, because clients are failing or one more fault would lose data. `ticket`: act this week.
 groups:
   - name: ottla
     rules:

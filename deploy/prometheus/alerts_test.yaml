@@ -2,7 +2,7 @@
 rule_files: [alerts.yaml]
 evaluation_interval: 15s
 tests:
-  - name: a node that stays away is told after a minute, one that comes back is not
+  - name: a node that stays down is reported after a minute, but one that comes back is not
     interval: 15s
     input_series:
       - {series: 'up{job="ottla", instance="a"}', values: "1 0x20"}
@@ -18,7 +18,7 @@ tests:
               description: Prometheus could not scrape the node for a minute.
               runbook: docs/runbook.md#ottlanodedown
 
-  - name: partitions under their minimum are told at once, missing copies later
+  - name: partitions below the minimum ISR are reported immediately, under-replicated ones later
     interval: 15s
     input_series:
       - {series: 'ottla_under_min_isr_partitions{job="ottla", instance="a"}', values: "0 2x40"}
@@ -42,7 +42,7 @@ tests:
               description: This has lasted for five minutes, longer than a rolling restart.
               runbook: docs/runbook.md#ottlapartitionsunderreplicated
 
-  - name: a node behind the others is told by its name
+  - name: a node that lags behind the others is reported by name
     interval: 15s
     input_series:
       - {series: 'ottla_metadata_index{job="ottla", instance="a"}', values: "5000x20"}
@@ -57,7 +57,7 @@ tests:
               description: It answers clients with outdated metadata.
               runbook: docs/runbook.md#ottlametadatalag
 
-  - name: an idle node refuses nobody
+  - name: an idle node is not reported as rejecting requests
     interval: 15s
     input_series:
       - {series: 'ottla_failed_produces_total{job="ottla", instance="a"}', values: "0x80"}
@@ -74,7 +74,7 @@ tests:
               description: The node refuses more than one partition per hundred Produce requests.
               runbook: docs/runbook.md#ottlaproducesfail
 
-  - name: only what the active controller counts is told
+  - name: only the active controller's counts are reported
     interval: 15s
     input_series:
       - {series: 'ottla_controller_active{job="ottla", instance="a"}', values: "0x20"}
@@ -100,7 +100,7 @@ tests:
               description: Nobody can change anything, no leaders are elected, and brokers stop accepting records when their leases end.
               runbook: docs/runbook.md#ottlanoactivecontroller
 
-  - name: a disk that is nearly full and fills is told, one that is only nearly full is not
+  - name: a disk that is nearly full and still filling is reported, but one that is only nearly full is not
     interval: 5m
     input_series:
       - {series: 'ottla_log_directory_disk_bytes{job="ottla", instance="a", directory="/data"}', values: "1000x100"}
@@ -118,7 +118,7 @@ tests:
               description: 10.4% are free, and the disk continues to fill as in the last six hours.
               runbook: docs/runbook.md#ottladiskfillsup
 
-  - name: a node that keeps everything is told after an hour
+  - name: a node that deletes nothing is reported after an hour
     interval: 5m
     input_series:
       - {series: 'ottla_cleanup_enabled{job="ottla", instance="a"}', values: "0x30"}
@@ -134,7 +134,7 @@ tests:
               description: ottla.cleanup.enable is false, so nothing is deleted or compacted and the disks fill up.
               runbook: docs/runbook.md#ottlanothingisdeleted
 
-  - name: a dead letter that is lost is told
+  - name: a lost dead letter is reported
     interval: 1m
     input_series:
       - {series: 'ottla_share_lost_dead_letters_total{job="ottla", instance="a"}', values: "0x5 4x20"}
@@ -150,7 +150,7 @@ tests:
               description: Share groups gave up records, and the dead-letter topic did not get them.
               runbook: docs/runbook.md#ottladeadlettersarelost
 
-  - name: a disk that failed is told at once
+  - name: a failed disk is reported immediately
     interval: 15s
     input_series:
       - {series: 'ottla_log_directory_offline{job="ottla", instance="a", directory="/data/1"}', values: "0 1x4"}
@@ -165,7 +165,7 @@ tests:
               description: A read or write failed on this disk. Other nodes serve its partitions.
               runbook: docs/runbook.md#ottlalogdirectoryoffline
 
-  - name: a node that is too old for the metadata is told once, whichever of its parts says it
+  - name: a node that is too old for the metadata is reported once, whichever component detects it
     interval: 15s
     input_series:
       - {series: 'ottla_metadata_unreadable{job="ottla", instance="a"}', values: "0 1x4"}
@@ -181,7 +181,7 @@ tests:
               description: Usually a newer version has written it. The node serves no partitions, and its controller does not lead.
               runbook: docs/runbook.md#ottlametadataunreadable
 
-  - name: an unclean election is told at once, whoever decided it
+  - name: an unclean election is reported immediately, whichever controller decided it
     interval: 15s
     input_series:
       - {series: 'ottla_controller_unclean_leader_elections_total{job="ottla", instance="a"}', values: "0x20 2x20"}
@@ -197,7 +197,7 @@ tests:
               description: This happened in the last fifteen minutes. Records that only other replicas had are lost.
               runbook: docs/runbook.md#ottlauncleanelection
 
-  - name: limits that come near, clients that cannot sign in, and transactions that nobody ends
+  - name: nearly exhausted limits, failed logins and hanging transactions
     interval: 15s
     input_series:
       - {series: 'process_open_fds{job="ottla", instance="a"}', values: "900x80"}

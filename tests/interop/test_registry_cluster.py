@@ -4,6 +4,7 @@ import json
 import signal
 import socket
 import struct
+import subprocess
 import time
 import uuid
 
@@ -173,6 +174,24 @@ def test_a_subject_can_be_named_after_the_record(cluster):
         create(cluster, topic, [2], **on, **{"confluent.value.subject.name.strategy": strategy})
         for index, value in enumerate(values):
             assert send(cluster, topic, {"value": value}) == [0 if index == valid else KafkaError.INVALID_RECORD]
+
+
+def test_changes_count_towards_the_quota_for_producing(cluster):
+    quota = ["quota", "set", "producer_byte_rate=100", "--user", "ANONYMOUS"]
+    subprocess.run([cluster.binary, "--server", f"127.0.0.1:{cluster.control[0]}", *quota], check=True)
+    node = cluster.nodes[0]
+    id = node.register("a", record("A", 1000))
+    assert node.call("POST", "/subjects/b/versions", record("B"))[0] == 429
+    assert node.register("a", record("A", 1000)) == id
+
+
+def test_the_console_does_not_expand_defaults_without_limit(cluster):
+    create(cluster, "t", [1])
+    item = {"type": "record", "name": "R", "fields": [{"name": "f", "type": "string", "default": "x" * 300_000}]}
+    cluster.nodes[0].register("t-value", {"schema": json.dumps({"type": "array", "items": item})})
+    console = Registry(cluster.http[0]).connection
+    console.request("POST", "/api/v1/topics/t/messages", json.dumps({"value": {"json": json.dumps([{}] * 50)}}), {"x-ottla-console": "1"})
+    assert console.getresponse().status == 400, "it is refused before it becomes a batch, which would give 413"
 
 
 def is_relayed(port, api_key, body):

@@ -333,3 +333,21 @@ fn batches_that_grow_large_delay_only_their_client() {
         "half of the others wait for {median:?} or longer: {waits:?}"
     );
 }
+
+/// The limits for clients are tested one by one in `ottla-admin`. This shows that a stranger's connections are subject to them.
+#[test]
+fn a_stranger_gets_few_connections_to_the_grpc_port() {
+    let rules = [("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")];
+    let mut cluster = Cluster::prepare(1, &rules).unwrap();
+    cluster.nodes[0].start().unwrap();
+    let node = &cluster.nodes[0];
+    let is_ready = || Ok(node.log().contains("ready node=").then_some(()));
+    ottla_tests::eventually(Duration::from_secs(30), "the node is ready", is_ready).unwrap();
+    let open = |_| {
+        let mut connection = TcpStream::connect(node.grpc()).unwrap();
+        connection.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").unwrap();
+        connection.read_exact(&mut [0; 9]).is_ok().then_some(connection)
+    };
+    let served: Vec<_> = (0..100).filter_map(open).collect();
+    assert_eq!(served.len(), 64);
+}

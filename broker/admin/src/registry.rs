@@ -73,7 +73,7 @@ impl Port {
         }
         let stated = body.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
         let bytes = stated.unwrap_or(usize::MAX).min(BODY_BYTES_MAX);
-        let busy = || Reason::TooManyRequests.because("Too many large requests are under way: try again");
+        let busy = || Reason::TooManyRequests.because("Too many large requests are in progress: try again");
         let _of_client = self.clients.wait_with(&Asker::from(identity), bytes).ok_or_else(busy)?;
         let _of_all = self
             .bodies
@@ -81,7 +81,7 @@ impl Port {
             .map_err(|_| busy())?;
         call.body = tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, BODY_BYTES_MAX))
             .await
-            .map_err(|_| Reason::SlowRequest.because("The body of the request did not arrive in time"))?
+            .map_err(|_| Reason::SlowRequest.because("The request body did not arrive in time"))?
             .map_err(|_| ottla_registry::Request::too_large())?;
         if !is_json(&head.headers) {
             return Err(Reason::UnsupportedMediaType

@@ -12,15 +12,19 @@ use ottla_link::log_limit::{LogLimit, cut};
 use ottla_registry::{Call, Environment, Reason, Refusal, Registered, Registry, Request, Right};
 use ottla_schema::SchemaType;
 use ottla_wire::between_brokers::ChangeSchemas;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::context::BrokerContext;
 use crate::handlers::authorization::Operation;
 use crate::identity::Identity;
+use crate::quotas::QuotaKind;
+use crate::relay::CLIENT_ID;
 use crate::turns::{Asker, Turns};
 
 /// Pause before a change is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
+/// A client that a quota would delay for longer gets an error instead.
+const THROTTLE_MAX: Duration = Duration::from_secs(2);
 
 /// Each client has one expensive read and one change under way at most, so that it cannot make others wait for long.
 #[derive(Debug, Default)]
@@ -93,6 +97,11 @@ impl Asking<'_> {
             return Ok(answer);
         }
         let first = self.context.registry_queues.changes.first_in_queue(&Asker::from(self.identity)).await;
+        let count = |bytes| {
+            self.context.quotas.count_bytes(QuotaKind::Produce, &self.identity.principal, CLIENT_ID, bytes)
+        };
+        keep_to_quota(count(0)).await?;
+        count(self.call.body.len() as u64);
         let is_passing = |refusal: &Refusal| {
             refusal.is(Reason::NoLeader) || (refusal.is(Reason::LeaderLost) && self.request.is_repeatable())
         };
@@ -119,7 +128,9 @@ impl Asking<'_> {
         let mut has_caught_up = !is_settled && schemas.try_to_catch_up().await;
         loop {
             match self.read_copy().await {
-                Some(Err(refusal)) if has_caught_up || refusal.is(Reason::Forbidden) => return Err(refusal),
+                Some(Err(refusal)) if has_caught_up || matches!(refusal.status(), 403 | 429) => {
+                    return Err(refusal);
+                }
                 Some(Ok(answer)) => return Ok(answer),
                 _ => schemas.catch_up().await,
             }
@@ -130,11 +141,22 @@ impl Asking<'_> {
     async fn read_copy(&self) -> Option<Result<Option<Bytes>, Refusal>> {
         let answer =
             |registry: &Registry| self.within(|environment| registry.answer(&self.request, environment));
-        if self.request.is_quick() {
-            return self.context.schemas.look(answer).await;
+        let quickly = |registry: &Registry| registry.is_quick(&self.request).then(|| answer(registry));
+        if let Some(answer) = self.context.schemas.look(quickly).await? {
+            return Some(answer);
         }
         let _first = self.context.registry_queues.reads.first_in_queue(&Asker::from(self.identity)).await;
-        self.context.schemas.compute(answer).await
+        let count = |took| self.context.quotas.count_time(&self.identity.principal, CLIENT_ID, took);
+        if let Err(refusal) = keep_to_quota(count(Duration::ZERO)).await {
+            return Some(Err(refusal));
+        }
+        let timed = |registry: &Registry| {
+            let began = Instant::now();
+            let answer = answer(registry);
+            count(began.elapsed());
+            answer
+        };
+        self.context.schemas.compute(timed).await
     }
 
     async fn change(&self) -> Result<Bytes, Refusal> {
@@ -195,4 +217,17 @@ impl Asking<'_> {
             tracing::info!(target: "ottla::audit", principal = &*cut(&principal), host, path = &*path, reason = &*reason, left_out, "refused");
         }
     }
+}
+
+/// Makes a client wait for what it has used earlier. After the work, it could simply hang up.
+async fn keep_to_quota(throttle_time_ms: i32) -> Result<(), Refusal> {
+    let pause = Duration::from_millis(throttle_time_ms.unsigned_abs().into());
+    if pause > THROTTLE_MAX {
+        return Err(Reason::TooManyRequests
+            .because(format!("You have exceeded your quota: try again in {} s", pause.as_secs())));
+    }
+    if !pause.is_zero() {
+        sleep(pause).await;
+    }
+    Ok(())
 }

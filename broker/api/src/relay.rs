@@ -13,12 +13,14 @@ use ottla_wire::messages::{Message, Request};
 use crate::context::BrokerContext;
 use crate::identity::Identity;
 
+/// What quotas, groups and logs call all clients that use HTTP.
+pub const CLIENT_ID: &str = "ottla-http";
 /// How long a broker may take to respond.
 const TIMEOUT: Duration = Duration::from_secs(35);
 
-/// The connections for [`BrokerContext::relay`]. Their client id is what quotas, groups and logs see.
+/// The connections for [`BrokerContext::relay`].
 pub fn connections() -> Peers {
-    Peers::new("ottla-http", TIMEOUT)
+    Peers::new(CLIENT_ID, TIMEOUT)
 }
 
 impl BrokerContext {

@@ -51,7 +51,10 @@ mod tests {
     fn nonsense_and_what_grows_without_bound_are_refused() {
         let long = "a".repeat(crate::PATTERN_BYTES_MAX + 1);
         let deep = format!("{}a{}", "(".repeat(100), ")".repeat(100));
-        for pattern in ["*", "a(b", "a)|(b", r"(a)\1", "(?=a)", "((a{1000}){1000}){1000}", &long, &deep] {
+        let folded = format!("(?i){}", r"\p{Any}".repeat(65));
+        for pattern in
+            ["*", "a(b", "a)|(b", r"(a)\1", "(?=a)", "((a{1000}){1000}){1000}", &long, &deep, &folded]
+        {
             assert!(Re2::new(pattern).is_err(), "{pattern}");
         }
     }

@@ -14,11 +14,25 @@ pub(crate) enum Dialect {
 
 /// The pattern for the engine of its dialect, or what is wrong with it.
 pub(crate) fn translate(pattern: &str, dialect: Dialect) -> Result<String, String> {
-    let mut translator =
-        Translator { dialect, signs: pattern.chars().collect(), at: 0, out: String::new(), groups: 0 };
+    let mut translator = Translator {
+        dialect,
+        signs: pattern.chars().collect(),
+        at: 0,
+        out: String::new(),
+        groups: 0,
+        ignores_case: false,
+    };
     translator.all()?;
+    let classes =
+        || ["[", r"\p", r"\P"].iter().map(|start| translator.out.matches(start).count()).sum::<usize>();
+    if translator.ignores_case && classes() > FOLDED_CLASSES_MAX {
+        return Err(format!("it ignores case and has more than {FOLDED_CLASSES_MAX} character classes"));
+    }
     Ok(translator.out)
 }
+
+/// Classes in a pattern that ignores case. To compile one, the engine may look at every character of Unicode, which takes 8 ms.
+const FOLDED_CLASSES_MAX: usize = 64;
 
 /// What a repetition would repeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,6 +49,8 @@ pub(crate) struct Translator {
     pub(crate) out: String,
     /// That capture, so far.
     groups: usize,
+    /// Anywhere in the pattern.
+    ignores_case: bool,
 }
 
 impl Translator {
@@ -204,7 +220,10 @@ impl Translator {
                     }
                     return Ok(());
                 }
-                ('i' | 'm' | 's' | '-', _) | ('U', Dialect::Re2) => self.out.push(sign),
+                ('i' | 'm' | 's' | '-', _) | ('U', Dialect::Re2) => {
+                    self.ignores_case |= sign == 'i';
+                    self.out.push(sign);
+                }
                 // Lines end with \n, and letters have two cases beyond ASCII: so it is here anyway.
                 ('d' | 'u', Dialect::Java) => {}
                 (_, Dialect::Re2) => {

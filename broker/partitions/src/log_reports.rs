@@ -63,8 +63,8 @@ impl ReplicaManager {
 fn warning(report: &ReplicaLog) -> Option<&'static str> {
     if report.log_end < 0 {
         return Some(
-            "this replica cannot lead because its log cannot be opened; its records may all be there. \
-             Fix the cause that an earlier error names, such as a file's permissions or a full disk",
+            "this replica cannot lead because its log cannot be opened; its records may be intact. \
+             Fix the problem reported in an earlier error, such as file permissions or a full disk",
         );
     }
     (!report.is_whole).then_some(

@@ -113,7 +113,7 @@ pub(crate) fn list(items: impl Iterator<Item = impl Serialize>) -> Result<Bytes,
     for item in items {
         if bytes.len() > LIST_BYTES_MAX {
             return Err(Reason::Unprocessable.because(format!(
-                "The list is larger than {LIST_BYTES_MAX} bytes: ask for a part of it with offset and limit"
+                "The list is larger than {LIST_BYTES_MAX} bytes: use offset and limit to request part of it"
             )));
         }
         if bytes.len() > 1 {

@@ -58,13 +58,17 @@ pub(crate) fn problems<'a>(
         if backward {
             let found = schema.problems_reading(&old, policy, budget)?;
             problems.extend(
-                found.iter().map(|why| format!("the new schema cannot read data of version {number}: {why}")),
+                found
+                    .iter()
+                    .map(|why| format!("the new schema cannot read data from version {number}: {why}")),
             );
         }
         if forward {
             let found = old.problems_reading(schema, policy, budget)?;
             problems.extend(
-                found.iter().map(|why| format!("version {number} cannot read data of the new schema: {why}")),
+                found
+                    .iter()
+                    .map(|why| format!("version {number} cannot read data from the new schema: {why}")),
             );
         }
         if !problems.is_empty() {

@@ -134,11 +134,11 @@ impl Rule {
         } else if self.executor.is_empty() {
             "has no type".to_owned()
         } else if !matches!(self.kind.0.as_str(), "TRANSFORM" | "CONDITION") {
-            "must be of the kind TRANSFORM or CONDITION".to_owned()
+            "must be of kind TRANSFORM or CONDITION".to_owned()
         } else if !modes.contains(&mode) {
             format!("must have one of the modes {}", modes.join(", "))
         } else if has_two_actions && mode != modes[2] {
-            format!("can have two actions only in the mode {}", modes[2])
+            format!("can have two actions only in {} mode", modes[2])
         } else {
             return None;
         })

@@ -43,7 +43,7 @@ pub(crate) fn version(turn: Turn<'_>, subject: &str, wanted: Wanted) -> Result<D
     let (registry, is_permanent) = (turn.registry, turn.query.is("permanent"));
     let version = registry.version(subject, wanted, is_permanent || wanted != Wanted::Latest)?;
     let Version { number, entry, .. } = version;
-    let name = format!("Version {number} of the subject '{subject}'");
+    let name = format!("Version {number} of subject '{subject}'");
     match (version.is_deleted, is_permanent) {
         (true, false) => return Err(Reason::VersionSoftDeleted.because(format!("{name} {IS_DELETED}"))),
         (false, true) => return Err(Reason::VersionNotSoftDeleted.because(format!("{name} {IS_LIVE}"))),
@@ -84,7 +84,7 @@ fn check_deletable(registry: &Registry, subject: &str, versions: &[&Version]) ->
         let mut referrers = schemas.flat_map(|entry| registry.uses(entry)).filter(stays);
         if let Some(other) = referrers.find(|other| version.is_deleted || !other.is_deleted) {
             return Err(Reason::Referenced.because(format!(
-                "The schema with the id {} refers to version {} of the subject '{subject}': delete that schema first",
+                "The schema with id {} refers to version {} of subject '{subject}': delete that schema first",
                 other.entry.id, version.number
             )));
         }

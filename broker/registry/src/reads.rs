@@ -75,13 +75,13 @@ fn named_subject(registry: &Registry, request: &Request) -> String {
     registry.unaliased(&qualified(context, request.query.text("subject").unwrap_or("")))
 }
 
-/// Whether an id is right there, so that [`find`] does not have to look in other contexts.
-pub(crate) fn is_exact(registry: &Registry, request: &Request, id: i32) -> bool {
+/// The schema if its id is right there, so that [`find`] does not have to look in other contexts.
+pub(crate) fn exact<'a>(registry: &'a Registry, request: &Request, id: i32) -> Option<&'a Entry> {
     let subject = named_subject(registry, request);
     let (context, name) = split(&subject);
     registry
         .entry(context, id)
-        .is_some_and(|entry| name.is_empty() || registry.uses_in(entry, &subject).next().is_some())
+        .filter(|entry| name.is_empty() || registry.uses_in(entry, &subject).next().is_some())
 }
 
 /// The schema with an id, and its version in the subject that the request names.
@@ -96,7 +96,7 @@ fn find(turn: Turn<'_>, id: i32) -> Result<(&Entry, Option<&Version>), Refusal> 
     let is_anywhere = request.context.is_none() && !given.starts_with(":.") && context == DEFAULT_CONTEXT;
     let own = registry.entry(context, id);
     let others = || registry.with_id(id).take_while(|_| is_anywhere);
-    let used = |entry: &Entry| registry.uses_in(entry, &qualified(&entry.context, name)).last();
+    let used = |entry: &Entry| registry.uses_in(entry, &qualified(&entry.context, name)).next_back();
     if !name.is_empty()
         && let Some(version) = own.into_iter().chain(others()).find_map(used)
     {

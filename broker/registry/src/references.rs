@@ -97,7 +97,7 @@ impl Registry {
 
 pub(crate) fn too_many() -> Refusal {
     Reason::InvalidSchema.because(format!(
-        "Invalid schema: it can have at most {REFERENCES_MAX} references, {DEPTH_MAX} levels deep, with {TEXT_BYTES_MAX} bytes in all"
+        "Invalid schema: it can have at most {REFERENCES_MAX} references, {DEPTH_MAX} levels deep, with {TEXT_BYTES_MAX} bytes in total"
     ))
 }
 
@@ -109,7 +109,7 @@ impl Reference {
     pub(crate) fn dangles(&self) -> Refusal {
         let Self { name, subject, version } = self;
         Reason::InvalidSchema.because(format!(
-            "Invalid schema: the reference '{name}' names version {version} of the subject '{subject}', which does not exist"
+            "Invalid schema: the reference '{name}' points to version {version} of subject '{subject}', which does not exist"
         ))
     }
 }

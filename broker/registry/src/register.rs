@@ -60,7 +60,7 @@ pub(crate) fn decide(turn: Turn<'_>, subject: &str) -> Result<Decision, Refusal>
 fn candidate<'a>(turn: Turn<'a>, subject: &'a str) -> Result<Candidate<'a>, Refusal> {
     check_name(subject)?;
     if split(subject).1.is_empty() {
-        return Err(Reason::InvalidSubject.because("The name of the subject is empty"));
+        return Err(Reason::InvalidSubject.because("The subject name is empty"));
     }
     Candidate::read(turn, subject)
 }
@@ -93,6 +93,16 @@ fn check_new(
     budget: &mut Budget,
 ) -> Result<(), Refusal> {
     schema.check_new()?;
+    // A guid does not cover everything. Somebody could register a twin of another user's schema, without its rules.
+    if turn
+        .registry
+        .with_guid(candidate.content.guid())
+        .next()
+        .is_some_and(|other| other.content != candidate.content)
+    {
+        return Err(Reason::InvalidSchema
+            .because("A different schema has the same guid: change the text or the metadata of yours"));
+    }
     for reference in &candidate.content.references {
         let target = qualified(context_of(candidate.subject), &reference.subject);
         turn.registry.version(&target, reference.wanted(), false).map_err(|_| reference.dangles())?;
@@ -118,7 +128,7 @@ fn choose_id(registry: &Registry, candidate: &Candidate<'_>) -> Result<i32, Refu
     let known = registry.with_content(context, &candidate.content).first().map(|entry| entry.id);
     known
         .or_else(|| registry.highest_id(context).checked_add(1))
-        .ok_or_else(|| Reason::NotPermitted.because("All ids of this context have been used"))
+        .ok_or_else(|| Reason::NotPermitted.because("All ids in this context have been used"))
 }
 
 fn next_version(registry: &Registry, candidate: &Candidate<'_>) -> Result<i32, Refusal> {
@@ -152,7 +162,8 @@ fn imported_version(registry: &Registry, candidate: &Candidate<'_>, id: i32) -> 
 
 fn store(turn: Turn<'_>, candidate: &Candidate<'_>, id: i32, number: i32) -> Result<Decision, Refusal> {
     let (registry, subject, content) = (turn.registry, candidate.subject, candidate.content.clone());
-    turn.check_room(content.weight())?;
+    let content_bytes = content.weight();
+    turn.check_room(content_bytes)?;
     let (context, guid) = (context_of(subject), content.guid());
     if !registry.contexts.contains_key(context)
         && context != DEFAULT_CONTEXT
@@ -160,7 +171,7 @@ fn store(turn: Turn<'_>, candidate: &Candidate<'_>, id: i32, number: i32) -> Res
     {
         turn.require(Right::AlterClusterConfigs)?;
     }
-    let entry = Entry { id, context: context.into(), guid, content, serial: 0 };
+    let entry = Entry { id, context: context.into(), guid, content, content_bytes, serial: 0 };
     let answer = candidate.show(&entry, Shown::registered(&entry, number))?;
     let replaced = registry
         .uses_in(&entry, subject)

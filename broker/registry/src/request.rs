@@ -180,17 +180,6 @@ impl Request {
         )
     }
 
-    /// Whether the answer needs neither a parser nor a long list.
-    pub fn is_quick(&self) -> bool {
-        let is_single = matches!(
-            self.operation,
-            Operation::Read(
-                Read::ById(..) | Read::ByGuid(_) | Read::Version(..) | Read::Config(_) | Read::Mode(_)
-            )
-        );
-        self.is_about_server() || (is_single && self.query.text("format").is_none())
-    }
-
     /// Whether it does no harm to carry the request out twice.
     pub fn is_repeatable(&self) -> bool {
         matches!(self.operation, Operation::Change(_, Change::Register | Change::SetConfig | Change::SetMode))

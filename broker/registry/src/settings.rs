@@ -189,7 +189,7 @@ pub(crate) fn set_config(turn: Turn<'_>, scope: &str) -> Result<Decision, Refusa
                     json!(named::<Level>(value, Reason::InvalidLevel, "compatibility level")?);
             }
             "compatibilityPolicy" => {
-                fields[name] = json!(named::<PolicyName>(value, Reason::InvalidLevel, "policy")?)
+                fields[name] = json!(named::<PolicyName>(value, Reason::InvalidLevel, "policy")?);
             }
             // This is its name in responses only.
             "compatibilityLevel" => {}
@@ -229,9 +229,9 @@ pub(crate) fn set_mode(turn: Turn<'_>, scope: &str) -> Result<Decision, Refusal>
     check_name(scope)?;
     let body: Value = turn.request.body()?;
     let mode: Mode = named(&body["mode"], Reason::InvalidMode, "mode")?
-        .ok_or_else(|| Reason::InvalidMode.because("The request names no mode"))?;
+        .ok_or_else(|| Reason::InvalidMode.because("The request has no mode"))?;
     if mode == Mode::Forward && scope != GLOBAL {
-        return Err(Reason::InvalidMode.because("Only the whole registry can have the mode FORWARD"));
+        return Err(Reason::InvalidMode.because("Only the whole registry can be in FORWARD mode"));
     }
     if registry.own_mode(scope).is_none() {
         turn.check_room(ENTRY_BYTES)?;
@@ -243,7 +243,7 @@ pub(crate) fn set_mode(turn: Turn<'_>, scope: &str) -> Result<Decision, Refusal>
         if registry.mode_in_force(scope) != Mode::Import && !turn.query.is("force") {
             if registry.versions_in(scope).any(|version| !version.is_deleted) {
                 return Err(
-                    Reason::NotPermitted.because("There are schemas already: set force=true to import more")
+                    Reason::NotPermitted.because("Schemas already exist: set force=true to import more")
                 );
             }
             let unused =

@@ -30,6 +30,8 @@ pub(crate) struct Entry {
     pub(crate) context: Name,
     pub(crate) guid: Uuid,
     pub(crate) content: Content,
+    /// Its weight.
+    pub(crate) content_bytes: usize,
     /// No other entry of this registry ever has this number, even after an import has used its id again.
     pub(crate) serial: u64,
 }
@@ -106,7 +108,7 @@ impl Registry {
             Record::Version(number, Some(stored)) => self.put((scope.into(), number), *stored, timestamp_ms),
             Record::Version(number, None) => self.remove(&(scope.into(), number)),
             Record::Config(config) => {
-                set(&mut self.configs, &mut self.bytes, scope, config, |one| one.weight())
+                set(&mut self.configs, &mut self.bytes, scope, config, |one| one.weight());
             }
             Record::Mode(mode) => set(&mut self.modes, &mut self.bytes, scope, mode, |_| 0),
             Record::DeleteSubject(Some(up_to)) => {
@@ -152,14 +154,21 @@ impl Registry {
         // If two records give one id different texts, the first one wins: consumers may have used it.
         let (entry, uses) = self.schemas.entry((id, Arc::clone(&context))).or_insert_with(|| {
             self.next_serial += 1;
-            let entry = Entry { id, context: Arc::clone(&context), guid, content, serial: self.next_serial };
+            let entry = Entry {
+                id,
+                context: Arc::clone(&context),
+                guid,
+                content_bytes: content.weight(),
+                content,
+                serial: self.next_serial,
+            };
             self.by_guid.insert((guid, context, id));
             self.referrers.extend(entry.targets().map(|target| (target, entry.key())));
             self.bytes += entry.weight();
             (Arc::new(entry), BTreeSet::new())
         });
         uses.insert(key.clone());
-        self.bytes += ENTRY_BYTES + key.0.len() + entry.content.weight();
+        self.bytes += ENTRY_BYTES + key.0.len() + entry.content_bytes;
         let (subject, number) = key.clone();
         self.versions
             .insert(key, Version { subject, number, entry: Arc::clone(entry), is_deleted, timestamp_ms });
@@ -167,7 +176,7 @@ impl Registry {
 
     fn remove(&mut self, key: &VersionKey) {
         let Some(Version { entry, .. }) = self.versions.remove(key) else { return };
-        self.bytes -= ENTRY_BYTES + key.0.len() + entry.content.weight();
+        self.bytes -= ENTRY_BYTES + key.0.len() + entry.content_bytes;
         let Some((_, uses)) = self.schemas.get_mut(&entry.key()) else { return };
         uses.remove(key);
         if uses.is_empty() {
@@ -250,7 +259,7 @@ impl Registry {
         &'a self,
         entry: &Entry,
         subject: &str,
-    ) -> impl Iterator<Item = &'a Version> + use<'a> {
+    ) -> impl DoubleEndedIterator<Item = &'a Version> + use<'a> {
         let keys = self.schemas.get(&entry.key()).map(|(_, uses)| uses.range(all_of(subject)));
         keys.into_iter().flatten().filter_map(|key| self.versions.get(key))
     }
@@ -332,7 +341,7 @@ impl Registry {
         let scopes =
             self.contexts.keys().chain(self.configs.keys()).chain(self.modes.keys()).map(String::len);
         let names = scopes
-            .chain(self.versions.values().map(|one| one.subject.len() + one.entry.content.weight()))
+            .chain(self.versions.values().map(|one| one.subject.len() + one.entry.content_bytes))
             .map(|bytes| ENTRY_BYTES + bytes);
         let values = entries().map(|one| one.weight()).chain(self.configs.values().map(|one| one.weight()));
         assert_eq!(self.bytes, names.chain(values).sum::<usize>());

@@ -39,7 +39,7 @@ pub(crate) fn qualified(context: &str, subject: &str) -> String {
 pub(crate) fn context_name(given: &str) -> Result<String, Refusal> {
     let name = given.trim_matches(':');
     if name.contains(':') {
-        return Err(Reason::BadRequest.because("The name of a context cannot contain a colon"));
+        return Err(Reason::BadRequest.because("A context name cannot contain a colon"));
     }
     Ok(format!(".{}", name.strip_prefix('.').unwrap_or(name)))
 }
@@ -60,5 +60,5 @@ pub(crate) fn check_name(scope: &str) -> Result<(), Refusal> {
     } else {
         return Ok(());
     };
-    Err(Reason::InvalidSubject.because(format!("The name of the subject {problem}")))
+    Err(Reason::InvalidSubject.because(format!("The subject name {problem}")))
 }

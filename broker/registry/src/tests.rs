@@ -81,6 +81,11 @@ impl Bench {
     }
 }
 
+fn by_id(id: &str) -> Request {
+    Request::parse(&Call { method: "GET".into(), target: format!("/schemas/ids/{id}"), body: "".into() })
+        .unwrap()
+}
+
 fn avro(schema: Value) -> Value {
     json!({"schema": schema.to_string()})
 }
@@ -121,16 +126,12 @@ fn an_id_belongs_to_a_schema_and_a_version_to_a_subject() {
 }
 
 #[test]
-fn schemas_with_the_same_guid_are_told_apart() {
+fn a_guid_cannot_get_a_second_meaning() {
     let mut bench = Bench::new();
     let owned =
         |key: &str, value: &str| with(primitive("int"), "metadata", json!({"properties": {key: value}}));
     assert_eq!(bench.register("a", owned("ab", "c")), Ok((1, 1)));
-    assert_eq!(bench.register("b", owned("a", "bc")), Ok((2, 1)));
-    assert_eq!(
-        bench.ask("GET /schemas/ids/1").unwrap()["guid"],
-        bench.ask("GET /schemas/ids/2").unwrap()["guid"]
-    );
+    assert_eq!(bench.register(":.other:b", owned("a", "bc")), Err(42201));
 }
 
 #[test]
@@ -167,8 +168,7 @@ fn only_an_id_in_the_named_place_needs_no_newer_records() {
     for (id, is_settled) in
         [("1", true), ("1?subject=a", true), ("2?subject=:.dev:", true), ("2", false), ("1?subject=c", false)]
     {
-        let call = Call { method: "GET".into(), target: format!("/schemas/ids/{id}"), body: "".into() };
-        assert_eq!(bench.registry.is_settled(&Request::parse(&call).unwrap()), is_settled, "{id}");
+        assert_eq!(bench.registry.is_settled(&by_id(id)), is_settled, "{id}");
     }
 }
 
@@ -197,6 +197,15 @@ fn small_requests_cannot_grow_the_log_or_the_contexts_without_limit() {
         .extend((0..crate::register::CONTEXTS_FREE).map(|number| (format!(".{number}"), Default::default())));
     bench.allows = |right| right != Right::AlterClusterConfigs;
     assert_eq!(bench.register(":.more:a", primitive("int")), Err(40301));
+}
+
+#[test]
+fn only_small_schemas_are_sent_without_a_turn() {
+    let mut bench = Bench::new();
+    bench.register("a", primitive("int")).unwrap();
+    bench.register("b", avro(json!({"type": "int", "note": "x".repeat(40_000)}))).unwrap();
+    let is_quick = |id| bench.registry.is_quick(&by_id(id));
+    assert_eq!(["1", "1?format=resolved", "2"].map(is_quick), [true, false, false]);
 }
 
 #[test]

@@ -10,6 +10,9 @@ use crate::rights::{to_configure, topic_of};
 use crate::state::Entry;
 use crate::{LogRecord, Reason, Refusal, Registry, Request, Right, deletes, reads, register, settings};
 
+/// Estimated bytes of a schema that is sent without waiting for a turn.
+const QUICK_BYTES_MAX: usize = 32 << 10;
+
 /// What an answer depends on besides the request and the records.
 #[derive(Clone, Copy)]
 pub struct Environment<'a> {
@@ -40,14 +43,22 @@ pub(crate) struct Turn<'a> {
 }
 
 impl Registry {
+    /// Whether the answer takes microseconds: it is one small schema, found by its id.
+    pub fn is_quick(&self, request: &Request) -> bool {
+        request.query.text("format").is_none()
+            && self.settled(request).is_some_and(|entry| entry.content_bytes <= QUICK_BYTES_MAX)
+    }
+
     /// Whether newer records cannot lead to another schema for this request, so that it need not wait for them.
     pub fn is_settled(&self, request: &Request) -> bool {
+        self.settled(request).is_some() && !request.query.is("fetchMaxId")
+    }
+
+    fn settled(&self, request: &Request) -> Option<&Entry> {
         match request.operation {
-            Operation::Read(Read::ById(id, _)) => {
-                reads::is_exact(self, request, id) && !request.query.is("fetchMaxId")
-            }
-            Operation::Read(Read::ByGuid(guid)) => self.with_guid(guid).next().is_some(),
-            _ => false,
+            Operation::Read(Read::ById(id, _)) => reads::exact(self, request, id),
+            Operation::Read(Read::ByGuid(guid)) => self.with_guid(guid).next(),
+            _ => None,
         }
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use ottla_api::BrokerContext;
 use ottla_api::handlers::authorization::{Access, Operation};
 use ottla_api::identity::Identity;
+use ottla_api::relay::CLIENT_ID;
 use ottla_api::turns::Asker;
 use ottla_link::control_runtime::aside;
 use ottla_metadata::image::{MetadataImage, PartitionImage, TopicImage};
@@ -20,8 +21,6 @@ use crate::limits::{PATIENCE, QUICK_BYTES_MAX, RETRY_PAUSE};
 use crate::node::{Node, Place, User};
 use crate::throttle::Quota;
 
-/// The client ID that quotas see.
-pub(crate) const CLIENT_ID: &str = "ottla-http";
 /// How long we wait for a topic that may just have been created through another node.
 const METADATA_LAG: Duration = Duration::from_millis(250);
 /// How often a request in flight checks whether its broker is still in the cluster.
@@ -94,7 +93,7 @@ impl Client {
         request: &R,
         version: i16,
     ) -> Result<R::Response> {
-        let busy = |_| Code::TOO_MANY.because("too many requests wait for brokers; try again later");
+        let busy = |_| Code::TOO_MANY.because("too many requests are waiting for brokers; try again later");
         let _place = timeout(PATIENCE, self.node.relays.wait(&self.asker)).await.map_err(busy)??;
         self.ask_now(broker, request, version).await
     }

@@ -108,7 +108,7 @@ impl Encoder {
         let bytes = match self {
             Self::Binary => string()
                 .and_then(|text| BASE64.decode(text).ok())
-                .ok_or_else(|| Code::INVALID_PAYLOAD.because("binary data must be a string in base64"))?,
+                .ok_or_else(|| Code::INVALID_PAYLOAD.because("binary data must be a base64 string"))?,
             Self::Json => json::compact(data),
             Self::String => string()
                 .ok_or_else(|| Code::INVALID_PAYLOAD.because("the data must be a string"))?
@@ -116,7 +116,7 @@ impl Encoder {
             Self::Schema { id, schema } => {
                 let mut bytes = framing::prefix(*id).to_vec();
                 schema.encode(&json::tree(data)?, &mut bytes, budget).map_err(|error| {
-                    Code::SCHEMA_MISMATCH.because(format!("the data does not fit schema {id}: {error}"))
+                    Code::SCHEMA_MISMATCH.because(format!("the data does not match schema {id}: {error}"))
                 })?;
                 bytes
             }

@@ -46,8 +46,7 @@ impl Call {
         {
             bytes += chunk.len();
             if bytes > bytes_max {
-                outcome =
-                    Err(Code::TOO_LARGE.because(format!("the body can have at most {bytes_max} bytes")));
+                outcome = Err(Code::TOO_LARGE.because(format!("the body must not exceed {bytes_max} bytes")));
             }
             outcome = outcome.and_then(|()| self.client.hold(&mut self.held, bytes * BODY_COPIES));
             if outcome.is_ok() {
@@ -88,7 +87,7 @@ impl Call {
         if found == JSON_TYPE || found.starts_with("application/vnd.kafka") && found.ends_with("+json") {
             return Ok(());
         }
-        Err(Code::WRONG_CONTENT_TYPE.because(format!("set the header Content-Type to {JSON_TYPE}")))
+        Err(Code::WRONG_CONTENT_TYPE.because(format!("set the Content-Type header to {JSON_TYPE}")))
     }
 
     /// The host and port that the client has connected to, in its own words.
@@ -196,7 +195,7 @@ mod tests {
         for (pieces, expected) in [(0, false), (1, false), (2, true), (3, true)] {
             let (sender, receiver) = std::sync::mpsc::channel();
             let response = tracked(vec![0; PIECE_BYTES + 1], Held::default(), JSON_TYPE.into(), move || {
-                sender.send(()).unwrap()
+                sender.send(()).unwrap();
             });
             response.into_body().into_data_stream().take(pieces).count().await;
             assert_eq!(receiver.try_recv().is_ok(), expected, "{pieces}");

@@ -99,7 +99,7 @@ pub(crate) fn tree(json: &RawValue) -> Result<Value> {
     let text = json.get().as_bytes();
     if text.len() > TREE_TEXT_BYTES_MAX {
         return Err(Code::TOO_LARGE.because(format!(
-            "a key or value with a schema can have at most {TREE_TEXT_BYTES_MAX} bytes of JSON"
+            "a key or value with a schema must not exceed {TREE_TEXT_BYTES_MAX} bytes of JSON"
         )));
     }
     ottla_json::from_slice(text).map_err(|error| Code::INVALID_PAYLOAD.because(error.to_string()))

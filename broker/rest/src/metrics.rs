@@ -18,7 +18,7 @@ impl Metrics {
     /// The metrics in the Prometheus text format.
     pub(crate) fn page(&self) -> String {
         let mut registry = Registry::with_prefix("ottla_rest");
-        registry.register("requests", "HTTP requests, by the status of the response", self.requests.clone());
+        registry.register("requests", "HTTP requests, by response status code", self.requests.clone());
         registry.register(
             "produced_records",
             "Records that were written and acknowledged",

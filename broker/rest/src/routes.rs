@@ -152,7 +152,7 @@ fn segments(path: &str) -> Result<Vec<String>> {
     let decode = |segment| match percent_decode_str(segment).decode_utf8() {
         Ok(name) if name.len() <= NAME_BYTES_MAX => Ok(name.into_owned()),
         _ => Err(Code::BAD_REQUEST
-            .because(format!("names in the path must be UTF-8 of at most {NAME_BYTES_MAX} bytes"))),
+            .because(format!("names in the path must be UTF-8 and at most {NAME_BYTES_MAX} bytes"))),
     };
     path.split('/').filter(|segment| !segment.is_empty()).take(SEGMENTS_MAX + 1).map(decode).collect()
 }
@@ -160,7 +160,7 @@ fn segments(path: &str) -> Result<Vec<String>> {
 pub(crate) fn partition_index(segment: &str) -> Result<i32> {
     segment
         .parse()
-        .map_err(|_| Code::NO_PARTITION.because(format!("\"{segment}\" is not the number of a partition")))
+        .map_err(|_| Code::NO_PARTITION.because(format!("\"{segment}\" is not a valid partition number")))
 }
 
 pub(crate) fn no_path() -> RestError {

@@ -39,7 +39,9 @@ impl Budget {
         let left = self.steps_left.checked_sub(steps as u64);
         self.steps_left = left.unwrap_or(0);
         left.map(drop).ok_or_else(|| {
-            SchemaError::TooComplex("this takes too much work: use a simpler schema or smaller values".into())
+            SchemaError::TooComplex(
+                "this is too complex to process: use a simpler schema or smaller values".into(),
+            )
         })
     }
 

@@ -126,7 +126,7 @@ pub(crate) fn java_order(left: &str, right: &str) -> std::cmp::Ordering {
 }
 
 pub(crate) fn too_deep() -> SchemaError {
-    SchemaError::TooComplex(format!("the schema nests more than {MAX_DEPTH} levels deep: flatten it"))
+    SchemaError::TooComplex(format!("the schema is nested more than {MAX_DEPTH} levels deep: flatten it"))
 }
 
 impl From<&str> for Document {

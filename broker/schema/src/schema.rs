@@ -122,7 +122,7 @@ impl Schema {
             (Parsed::Json(reader), Parsed::Json(writer)) => reader.problems_reading(writer, policy, budget),
             (Parsed::Protobuf(reader), Parsed::Protobuf(writer)) => reader.problems_reading(writer, budget),
             _ => Ok(vec![format!(
-                "a schema of type {} cannot read what one of type {} wrote",
+                "a schema of type {} cannot read data written with one of type {}",
                 self.schema_type().name(),
                 writer.schema_type().name()
             )]),
@@ -152,7 +152,7 @@ mod tests {
         let [avro, json] = [SchemaType::Avro, SchemaType::Json]
             .map(|schema_type| Schema::parse(schema_type, r#"{"type":"string"}"#, &[]).unwrap());
         let problems = avro.problems_reading(&json, Policy::Lenient, &mut Budget::default()).unwrap();
-        assert_eq!(problems, ["a schema of type AVRO cannot read what one of type JSON wrote"]);
+        assert_eq!(problems, ["a schema of type AVRO cannot read data written with one of type JSON"]);
     }
 
     #[test]

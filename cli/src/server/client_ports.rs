@@ -54,10 +54,8 @@ impl ClientPorts {
         let (unfenced, stop) = (broker.unfenced(), self.stop.clone());
         self.tasks.spawn(async move {
             // Like the Kafka listeners: until then, the broker's users and ACLs may be out of date.
-            if stop.run_until_cancelled(unfenced).await.is_some()
-                && let Err(error) = port.serve(socket, routes, stop).await
-            {
-                tracing::error!(%error, "the {} stopped", api.name());
+            if stop.run_until_cancelled(unfenced).await.is_some() {
+                port.serve(socket, routes, stop).await;
             }
         });
         Ok(())
@@ -68,7 +66,7 @@ impl ClientPorts {
         self.stop.cancel();
         self.tasks.close();
         if tokio::time::timeout(DRAIN_MAX, self.tasks.wait()).await.is_err() {
-            tracing::info!("stopping although some HTTP requests are still open");
+            tracing::info!("stopping even though some HTTP requests are still open");
         }
     }
 }

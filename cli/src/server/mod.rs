@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`node`] | starts and stops a node in the right order |
 //! | [`ports`] | binds the gRPC and HTTP ports |
+//! | `grpc_port` | serves gRPC, for nodes and for clients on different threads |
 //! | `client_ports` | serves the schema registry and the REST API |
 //! | [`options`] | turns properties into the options of broker and controller |
 //! | [`claims`] | checks who owns the disks before the node writes anything |
@@ -17,6 +18,7 @@
 pub(crate) mod adopt;
 pub(crate) mod claims;
 mod client_ports;
+mod grpc_port;
 pub(crate) mod limits;
 pub(crate) mod logging;
 pub(crate) mod node;

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use ottla_admin::console::Console;
-use ottla_admin::grpc::{AdminService, limit_strangers, limit_unread, node_gate};
+use ottla_admin::grpc::{AdminService, node_gate};
 use ottla_admin::http;
 use ottla_api::quotas::Quotas;
 use ottla_broker::{Broker, StartError};
@@ -26,41 +26,22 @@ use ottla_security::{Doors, Entrance, GrpcSecurity, HttpSecurity, NodeLogin};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-use tonic::service::{InterceptorLayer, Routes, RoutesBuilder};
-use tonic::transport::Server;
-use tonic::{Request, Status};
+use tonic::service::{Routes, RoutesBuilder};
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 use uuid::Uuid;
 
 use super::adopt::{self, Beginning};
 use super::client_ports::ClientPorts;
+use super::grpc_port::GrpcPort;
 use super::options::{self, Shared};
 use super::ports::Ports;
 use super::secret;
 use crate::failure::Failure;
 use crate::node_config::{Address, HttpAddress, NodeConfig};
 
-/// Calls that are under way when the node stops get so long.
-const GRPC_DRAIN: Duration = Duration::from_millis(500);
-/// Pings on idle gRPC connections: a peer that is gone without a word is noticed.
-const GRPC_KEEP_ALIVE: Duration = Duration::from_secs(10);
-/// Calls of one connection that were given up before this node had looked at them. One more ends the connection, since a flood of them
-/// is an attack. Controllers give up a call after a fraction of a second: the default of 20 cut them off from a node that had merely
-/// stood still for some seconds, and it then missed more calls.
-const GRPC_GIVEN_UP_CALLS_MAX: usize = 500;
-/// Calls that one connection has open at the same time. A node has a few that last and one for each change that its clients ask for;
-/// more than this wait on its side. Without a limit, a stranger could open calls until the memory is full.
-const GRPC_OPEN_CALLS_MAX: u32 = 1000;
-
 /// The other controllers get so long to say which cluster they belong to.
 const STRANGERS_PATIENCE: Duration = Duration::from_millis(500);
-
-/// No page of a web site calls this port, whatever name its address was given: a browser says where a page is from.
-fn no_web_page(request: Request<()>) -> Result<Request<()>, Status> {
-    let is_of_a_page = ["origin", "sec-fetch-site"].iter().any(|name| request.metadata().contains_key(*name));
-    if is_of_a_page { Err(Status::permission_denied("not from a web page")) } else { Ok(request) }
-}
 
 /// A running node.
 pub(crate) struct Node {
@@ -284,11 +265,7 @@ impl Node {
         let security = https.filter(|_| is_tls);
         let (status, stop) = (Arc::clone(&shared.status), self.stop.clone());
         let work = tokio::runtime::Handle::current();
-        self.tasks.push(shared.control.spawn(async move {
-            if let Err(error) = http::serve(listener, status, console, security, work, stop).await {
-                tracing::error!(%error, "the HTTP server stopped");
-            }
-        }));
+        self.tasks.push(shared.control.spawn(http::serve(listener, status, console, security, work, stop)));
         Ok(())
     }
 
@@ -307,31 +284,11 @@ impl Node {
             .build_v1()
             .context("gRPC reflection is not available")?;
         let routes = routes.add_service(health).add_service(reflection);
-        let router = Server::builder()
-            .http2_keepalive_interval(Some(GRPC_KEEP_ALIVE))
-            .http2_max_pending_accept_reset_streams(Some(GRPC_GIVEN_UP_CALLS_MAX))
-            .max_concurrent_streams(Some(GRPC_OPEN_CALLS_MAX))
-            .layer(InterceptorLayer::new(no_web_page))
-            .add_routes(limit_unread(limit_strangers(routes, &admin, &self.nodes)));
-        let stop = self.stop.clone();
-        let stopped = stop.clone().cancelled_owned();
-        // Connections and their calls stay on the threads that these tasks have.
+        let port = GrpcPort { routes, admin, nodes: self.nodes.clone(), stop: self.stop.clone() };
         let _control = control.enter();
-        self.tasks.push(tokio::spawn(self.security.clone().keep_fresh(stop.clone())));
-        let incoming = self.security.incoming(listener, stop.clone());
-        let serving = router.serve_with_incoming_shutdown(incoming, stopped);
-        self.tasks.push(tokio::spawn(async move {
-            let drained = async {
-                stop.cancelled().await;
-                tokio::time::sleep(GRPC_DRAIN).await;
-            };
-            tokio::select! {
-                served = serving => if let Err(error) = served {
-                    tracing::error!(%error, "the gRPC server stopped");
-                },
-                () = drained => {}
-            }
-        }));
+        self.tasks.push(tokio::spawn(self.security.clone().keep_fresh(self.stop.clone())));
+        let serving = port.serve(self.security.incoming(listener, self.stop.clone()));
+        self.tasks.extend(serving.context("cannot start the thread for gRPC clients")?);
         self.health = Some(reporter);
         Ok(())
     }

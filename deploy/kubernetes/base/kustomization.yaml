@@ -1,5 +1,5 @@
-# Three nodes, each broker and controller. Apply an overlay, not this directory: kubectl apply -k deploy/kubernetes/overlays/three
-# The source of the Helm chart too: `deploy/kubernetes/make-chart` turns every "# helm:" comment into a template.
+# Three nodes, each both a broker and a controller. Apply an overlay, not this directory: kubectl apply -k deploy/kubernetes/overlays/three
+# This is also the source of the Helm chart: `deploy/kubernetes/make-chart` turns every "# helm:" comment into a template.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -1,4 +1,4 @@
-# Only one node at a time may stop: with three replicas and min.insync.replicas=2, a partition cannot do without a second one.
+# Only one node at a time may stop: with three replicas and min.insync.replicas=2, a partition cannot tolerate losing a second one.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

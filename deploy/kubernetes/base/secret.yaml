@@ -1,5 +1,5 @@
 # The nodes identify each other with this secret, so anybody who has it can act as a node. Kubernetes fills it with the token of an account
-# that has no rights; the nodes only compare it. Everybody who can read secrets or create pods in this namespace can get it. To change it,
+# that has no permissions; the nodes only compare it. Anyone who can read secrets or create pods in this namespace can get it. To change it,
 # see docs/security.md.
 apiVersion: v1
 kind: ServiceAccount

@@ -19,7 +19,7 @@ spec:
     - {name: registry, port: 8081, targetPort: registry}
     - {name: rest, port: 8082, targetPort: rest}
 ---
-# One address for the first connection of a client; it leads to a node that is ready: bootstrap.servers=ottla-bootstrap:9092
+# A single address for a client's first connection; it routes to a ready node: bootstrap.servers=ottla-bootstrap:9092
 apiVersion: v1
 kind: Service
 metadata:

@@ -8,7 +8,7 @@ metadata:
 spec:
   replicas: 3 # helm: {{ .Values.replicas }}
   serviceName: ottla # helm: {{ include "ottla.name" . }}
-  # Start all pods at once: no controller is ready before a majority runs.
+  # Start all pods at once: no controller is ready until a majority is running.
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
@@ -33,7 +33,7 @@ spec:
       automountServiceAccountToken: false
       # Otherwise Kubernetes sets variables such as OTTLA_PORT for the services above.
       enableServiceLinks: false
-      # Before a node stops, it hands over its partitions and the quorum. It gets this much time.
+      # Before a node stops, it hands over its partitions and the quorum. This is the time limit for that.
       terminationGracePeriodSeconds: 120
       securityContext:
         runAsNonRoot: true
@@ -93,7 +93,7 @@ spec:
             # Kubernetes 1.35 copies a node's zone to its pods; for older versions, use a policy engine. Empty means no rack.
             - name: OTTLA_BROKER_RACK
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
-            # Use names, because a pod that returns has another IP address.
+            # Use names, because a recreated pod gets a different IP address.
             - name: OTTLA_ADVERTISED_LISTENERS
               value: INSIDE://$(OTTLA_POD_NAME).ottla.$(NAMESPACE).svc:9092,CONTROLLER://$(OTTLA_POD_NAME).ottla.$(NAMESPACE).svc:9093 # helm: {{ include "ottla.advertised" . }}
             # The nodes identify each other with this secret.
@@ -102,7 +102,7 @@ spec:
                 secretKeyRef:
                   name: ottla-cluster # helm: {{ include "ottla.name" . }}-cluster
                   key: token
-            # Without a login, the HTTP ports only answer to names that they know. We add those of the services to yours.
+            # Without a login, the HTTP ports only accept known hostnames. We add the service names to your list.
             - name: SERVICE
               value: ottla # helm: {{ include "ottla.name" . }}
             - name: BOOTSTRAP
@@ -114,7 +114,7 @@ spec:
                 $(SERVICE),$(SERVICE).$(NAMESPACE),$(SERVICE).$(NAMESPACE).svc,$(SERVICE).$(NAMESPACE).svc.cluster.local,
                 $(OTTLA_POD_NAME).$(SERVICE),$(OTTLA_POD_NAME).$(SERVICE).$(NAMESPACE),
                 $(OTTLA_POD_NAME).$(SERVICE).$(NAMESPACE).svc,$(OTTLA_POD_NAME).$(SERVICE).$(NAMESPACE).svc.cluster.local
-          # A process that answers is alive. Recovering a large log takes time; Kubernetes must only kill a process that hangs.
+          # A process that responds is alive. Recovering a large log takes time; Kubernetes must only kill a process that hangs.
           livenessProbe:
             httpGet: {path: /livez, port: http}
             periodSeconds: 10

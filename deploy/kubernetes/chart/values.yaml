@@ -17,7 +17,7 @@ properties:
   OTTLA_LISTENER_SECURITY_PROTOCOL_MAP: INSIDE:PLAINTEXT,OUTSIDE:PLAINTEXT,CONTROLLER:PLAINTEXT
   OTTLA_INTER_BROKER_LISTENER_NAME: INSIDE
   OTTLA_CONSOLE_ANONYMOUS: local
-  # More names for the HTTP ports, such as that of an ingress. The chart adds the names of its services.
+  # Additional hostnames for the HTTP ports, for example for an ingress. The chart adds the names of its services.
   OTTLA_HTTP_HOSTS: localhost
   OTTLA_DEFAULT_REPLICATION_FACTOR: "3"
   OTTLA_MIN_INSYNC_REPLICAS: "2"

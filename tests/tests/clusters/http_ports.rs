@@ -234,3 +234,25 @@ fn without_logins_programs_get_in_and_web_pages_do_not() {
     }
     assert_eq!(curl(&rest, &["-A", "Gecko"]).unwrap().status, 403);
 }
+
+/// With either, one stranger made a node keep gigabytes.
+#[test]
+fn no_port_speaks_http2_or_keeps_long_headers() {
+    let cluster = Cluster::start(1, &[]).unwrap();
+    let node = &cluster.nodes[0];
+    let endless_header = format!("GET / HTTP/1.1\r\nx: {}", "x".repeat(70_000));
+    for address in [node.http(), node.registry(), node.rest()] {
+        for request in ["PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0", &endless_header] {
+            let mut connection = TcpStream::connect(address.trim_start_matches("http://")).unwrap();
+            connection.set_read_timeout(Some(PATIENCE / 2)).unwrap();
+            let mut answer = Vec::new();
+            let ended =
+                connection.write_all(request.as_bytes()).and_then(|()| connection.read_to_end(&mut answer));
+            assert!(
+                !ended.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock),
+                "{address} waits for more"
+            );
+            assert!(answer.is_empty() || answer.starts_with(b"HTTP/1.1 4"), "{address}: {answer:?}");
+        }
+    }
+}

@@ -116,7 +116,7 @@ fn check_origin(headers: &HeaderMap) -> Result<(), ApiError> {
         )));
     }
     if sites::is_foreign(headers) {
-        return Err(ApiError::forged("requests from other web sites cannot make changes"));
+        return Err(ApiError::forged("requests from other websites cannot make changes"));
     }
     Ok(())
 }

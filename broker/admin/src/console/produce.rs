@@ -20,6 +20,9 @@ use super::answer::{Answer, ApiError, Json};
 use super::login::Caller;
 use super::{Console, body};
 
+/// Steps for encoding a key or value: about 3 MB. The defaults of a schema can make a short text grow to any size.
+const ENCODE_STEPS_MAX: u64 = 100_000;
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct NewMessage {
@@ -85,7 +88,9 @@ async fn bytes_of(
             let latest = context.schema_version(identity, &subject, None).await?;
             let schema = context.schemas.parsed(SchemaMark::Id(latest.id)).await?;
             let mut bytes = framing::prefix(latest.id).to_vec();
-            let encoded = console.compute(|| schema.encode(&value, &mut bytes, &mut Budget::default())).await;
+            let encoded = console
+                .compute(|| schema.encode(&value, &mut bytes, &mut Budget::new(ENCODE_STEPS_MAX)))
+                .await;
             encoded.map_err(|error| {
                 invalid(format!("does not match version {} of {subject}: {error}", latest.version))
             })?;

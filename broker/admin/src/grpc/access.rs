@@ -391,16 +391,25 @@ pub fn node_gate(admin: &AdminService, nodes: &NodeLogin) -> Gate {
     let (admin, nodes) = (admin.clone(), nodes.clone());
     Gate::new(move |extensions| {
         let Some(caller) = extensions.get::<GrpcCaller>() else { return false };
-        if caller.is_node {
-            return true;
-        }
-        // Where callers have to sign in, one by the name of ANONYMOUS is a user as any other.
-        if nodes.is_being_introduced() && admin.doors.grpc_was_open() && caller.principal.is_anonymous() {
-            return true;
-        }
-        // Without an authorizer, everybody has every right.
-        !nodes.is_required() && admin.rights(caller).cluster(Operation::ClusterAction).is_ok()
+        acts_as_node(&admin, &nodes, caller, |rights| rights.cluster(Operation::ClusterAction).is_ok())
     })
+}
+
+pub(super) fn acts_as_node(
+    admin: &AdminService,
+    nodes: &NodeLogin,
+    caller: &GrpcCaller,
+    has_right: fn(&Access) -> bool,
+) -> bool {
+    if caller.is_node {
+        return true;
+    }
+    // Where callers have to sign in, one by the name of ANONYMOUS is a user as any other.
+    if nodes.is_being_introduced() && admin.doors.grpc_was_open() && caller.principal.is_anonymous() {
+        return true;
+    }
+    // Without an authorizer, everybody has every right.
+    !nodes.is_required() && has_right(&admin.rights(caller))
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 
 mod access;
 mod audit;
+mod clients;
 mod configs;
 mod describe;
 mod partitions;
@@ -10,7 +11,6 @@ mod partitions;
 mod plane_tests;
 mod quorum;
 mod registry;
-mod strangers;
 mod tokens;
 mod topics;
 mod turns;
@@ -45,8 +45,8 @@ use tonic::{Code, Request, Response, Status};
 
 pub use self::access::node_gate;
 use self::access::permit;
+pub use self::clients::{ClientConnections, is_node, limit_clients};
 pub use self::configs::{source_name, type_name};
-pub use self::strangers::limit_strangers;
 use self::turns::Turns;
 pub use self::unread::limit_unread;
 use crate::work_threads::on_work_threads;

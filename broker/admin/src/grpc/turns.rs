@@ -76,7 +76,7 @@ pub(super) async fn take(State(turns): State<Arc<Turns>>, request: Request, next
     let Ok(Ok(_turn)) = tokio::time::timeout(turns.patience, kind.acquire()).await else {
         return busy().into_http();
     };
-    // Until here, the message counts as one that a stranger has not finished.
+    // Until here, the message counts as unfinished (`clients.rs`).
     drop(body);
     let answering = Box::pin(next.run(Request::from_parts(head, Body::from(message))));
     Sharing { answering, cores: PollSemaphore::new(Arc::clone(&turns.cores)) }.await

@@ -14,9 +14,8 @@ use serde_json::json;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use super::incoming::Incoming;
 use super::login::{Caller, Login, LoginError};
-use super::{BASIC_CHALLENGE, HttpCaller, bodies, hosts, sites};
+use super::{BASIC_CHALLENGE, HttpCaller, bodies, hosts, incoming, sites};
 
 /// Bytes of path and query.
 const ADDRESS_BYTES_MAX: usize = 16 * 1024;
@@ -71,16 +70,10 @@ pub struct ClientPort {
 
 impl ClientPort {
     /// Serves the routes on the caller's threads. After `stop`, it returns when the open requests are answered.
-    pub async fn serve(
-        self,
-        listener: TcpListener,
-        routes: Router,
-        stop: CancellationToken,
-    ) -> std::io::Result<()> {
-        let incoming = Incoming::new(self.api.name(), listener, self.security.clone(), stop.clone())?;
+    pub async fn serve(self, listener: TcpListener, routes: Router, stop: CancellationToken) {
+        let (name, security) = (self.api.name(), self.security.clone());
         let guarded = routes.layer(from_fn_with_state(Arc::new(self), guard));
-        let service = guarded.into_make_service_with_connect_info::<HttpCaller>();
-        axum::serve(incoming, service).with_graceful_shutdown(stop.cancelled_owned()).await
+        incoming::serve(name, listener, security, guarded, stop).await;
     }
 
     /// Adds the caller's identity to a request that may pass.
@@ -90,15 +83,12 @@ impl ClientPort {
             return Err(Refusal(StatusCode::URI_TOO_LONG, message));
         }
         if sites::is_foreign(&head.headers) {
-            return Err(Refusal(
-                StatusCode::FORBIDDEN,
-                "pages of other web sites cannot use this port".into(),
-            ));
+            return Err(Refusal(StatusCode::FORBIDDEN, "other websites cannot use this port".into()));
         }
         // A GET request for records moves a consumer forward.
         if self.api == ClientApi::Rest && sites::is_untold(&head.headers) {
             let message =
-                "the browser does not say which web site sent this request: use HTTPS, localhost or curl";
+                "the browser did not say which website sent this request: use HTTPS, localhost or curl";
             return Err(Refusal(StatusCode::FORBIDDEN, message.into()));
         }
         let caller = self.login.caller(&head.headers, from).await?;

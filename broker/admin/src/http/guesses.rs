@@ -92,7 +92,7 @@ impl Guesses {
         let turn = self.any_turn(address).await?;
         let pause = self.by_user.lock().pause(self.source(address, user), Instant::now(), TURN_MAX);
         let pause = pause.ok_or(LoginError::Busy(
-            "too many failed logins of this user from this address: wait a minute",
+            "too many failed logins for this user from this address: wait a minute",
         ))?;
         if pause.is_zero() {
             return Ok(turn);

@@ -1,21 +1,33 @@
 //! Connections to an HTTP port after their TLS handshake, and who the caller is.
+//!
+//! The ports speak only HTTP/1, so a connection has one request at a time, and the limits on connections also limit requests. With HTTP/2,
+//! a stranger could open hundreds on each, with headers that grow when they are decompressed.
 
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 
-use axum::extract::connect_info::Connected;
-use axum::serve::{IncomingStream, Listener};
+use axum::Router;
+use axum::extract::ConnectInfo;
+use hyper::server::conn::http1;
+use hyper::service::{Service, service_fn};
+use hyper_util::rt::TokioIo;
+use hyper_util::service::TowerToHyperService;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 use ottla_link::log_limit::LogLimit;
 use ottla_security::entrance::Port;
 use ottla_security::peer::PeerStream;
 use ottla_security::visitor::Admission;
 use ottla_security::{HttpSecurity, Principal, Unread, Visitor, handshakes, lasting};
+
+/// Bytes of a request's first line and headers: what a caller can make us keep before it has signed in.
+const HEAD_BYTES_MAX: usize = 32 << 10;
 
 /// The client of a connection to an HTTP port.
 #[derive(Debug, Clone)]
@@ -30,58 +42,43 @@ pub struct HttpCaller {
     pub(super) admission: Admission,
 }
 
-impl Connected<IncomingStream<'_, Incoming>> for HttpCaller {
-    fn connect_info(stream: IncomingStream<'_, Incoming>) -> Self {
-        stream.remote_addr().clone()
+/// Answers requests until `stop`, and returns when the open ones are answered. The log calls the port `name`.
+pub(super) async fn serve(
+    name: &'static str,
+    listener: TcpListener,
+    security: Option<Arc<HttpSecurity>>,
+    routes: Router,
+    stop: CancellationToken,
+) {
+    let (sender, mut ready) = mpsc::channel(handshakes::HANDSHAKES_MAX);
+    let handshake = move |socket, address| handshake(name, security.clone(), socket, address);
+    tokio::spawn(stop.clone().run_until_cancelled_owned(handshakes::accept(
+        (name, Port::Clients),
+        listener,
+        sender,
+        handshake,
+    )));
+    let (connections, routes) = (TaskTracker::new(), routes.with_state(()));
+    while let Some(Some((stream, caller))) = stop.run_until_cancelled(ready.recv()).await {
+        connections.spawn(converse(stream, caller, routes.clone(), stop.clone()));
     }
+    connections.close();
+    connections.wait().await;
 }
 
-/// Gives connections whose handshake is done.
-pub(super) struct Incoming {
-    ready: mpsc::Receiver<(Box<dyn PeerStream>, HttpCaller)>,
-    bound: SocketAddr,
-}
-
-impl Incoming {
-    /// Accepts until `stop`; without `security` as it comes. The log calls the port `name`.
-    pub(super) fn new(
-        name: &'static str,
-        listener: TcpListener,
-        security: Option<Arc<HttpSecurity>>,
-        stop: CancellationToken,
-    ) -> io::Result<Self> {
-        let bound = listener.local_addr()?;
-        let (sender, ready) = mpsc::channel(handshakes::HANDSHAKES_MAX);
-        let handshake = move |socket, address| handshake(name, security.clone(), socket, address);
-        tokio::spawn(stop.run_until_cancelled_owned(handshakes::accept(
-            (name, Port::Clients),
-            listener,
-            sender,
-            handshake,
-        )));
-        Ok(Self { ready, bound })
-    }
-}
-
-impl Listener for Incoming {
-    type Io = Box<dyn PeerStream>;
-    type Addr = HttpCaller;
-
-    async fn accept(&mut self) -> (Self::Io, Self::Addr) {
-        match self.ready.recv().await {
-            Some(accepted) => accepted,
-            // The node is stopping, and so is the caller.
-            None => std::future::pending().await,
-        }
-    }
-
-    fn local_addr(&self) -> io::Result<HttpCaller> {
-        Ok(HttpCaller {
-            address: self.bound,
-            principal: None,
-            unread: Arc::default(),
-            admission: Admission::default(),
-        })
+async fn converse(stream: Box<dyn PeerStream>, caller: HttpCaller, routes: Router, stop: CancellationToken) {
+    let routes = TowerToHyperService::new(routes);
+    let service = service_fn(|mut request: hyper::Request<hyper::body::Incoming>| {
+        request.extensions_mut().insert(ConnectInfo(caller.clone()));
+        routes.call(request)
+    });
+    let connection =
+        http1::Builder::new().max_buf_size(HEAD_BYTES_MAX).serve_connection(TokioIo::new(stream), service);
+    let mut connection = pin!(connection);
+    // An error only means that the client has gone, or has not sent HTTP.
+    if stop.run_until_cancelled(connection.as_mut()).await.is_none() {
+        connection.as_mut().graceful_shutdown();
+        drop(connection.await);
     }
 }
 

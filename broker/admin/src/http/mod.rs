@@ -37,7 +37,6 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::client_port::{ClientApi, ClientPort};
 pub use self::incoming::HttpCaller;
-use self::incoming::Incoming;
 pub use self::login::Login;
 use self::metrics_page::MetricsPage;
 use crate::console::Console;
@@ -63,7 +62,7 @@ pub async fn serve(
     security: Option<Arc<HttpSecurity>>,
     work: Handle,
     stopping: CancellationToken,
-) -> std::io::Result<()> {
+) {
     let metered =
         Metered { status: Arc::clone(&status), console: Arc::clone(&console), page: Arc::default() };
     let metrics = Router::new().route("/metrics", get(metrics)).with_state(metered);
@@ -72,11 +71,8 @@ pub async fn serve(
         .route("/livez", get(|| async { "ok\n" }))
         .route("/readyz", get(readyz))
         .with_state(status)
-        .merge(slow)
-        .into_make_service_with_connect_info::<HttpCaller>();
-    let stopped = stopping.clone().cancelled_owned();
-    let incoming = Incoming::new("HTTP", listener, security, stopping)?;
-    axum::serve(incoming, router).with_graceful_shutdown(stopped).await
+        .merge(slow);
+    incoming::serve("HTTP", listener, security, router, stopping).await;
 }
 
 /// What `/metrics` needs.

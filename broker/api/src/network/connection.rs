@@ -448,7 +448,7 @@ impl Connection {
                 self.push(Arrived::new(response, asked, &self.recipient), None);
             }
             Answer::Ready(response) => {
-                self.waiting.push_back(InFlight::here(response, asked, &self.recipient))
+                self.waiting.push_back(InFlight::here(response, asked, &self.recipient));
             }
             Answer::Waiting(future) => {
                 self.waiting.push_back(InFlight::Later(future, asked, Arc::clone(&self.recipient)));

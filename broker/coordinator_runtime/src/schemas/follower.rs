@@ -145,7 +145,7 @@ impl SchemaService {
                     drop(self.start_again(leadership.topic_id).await);
                     continue;
                 }
-                code => return Err(format!("the leader of _schemas responds with {code}")),
+                code => return Err(format!("the leader of _schemas responded with {code}")),
             }
             let goal = *goal.get_or_insert(answer.high_watermark);
             let offset = self.take(answer).await?;
@@ -154,7 +154,7 @@ impl SchemaService {
                 break;
             }
             if offset == request.offset {
-                return Err(format!("the leader of _schemas sends no whole batch at offset {offset}"));
+                return Err(format!("the leader of _schemas sent no complete batch at offset {offset}"));
             }
         }
         // Waiting for the write lock holds up readers, so we take it only if there is something to write.
@@ -175,7 +175,7 @@ impl SchemaService {
         if self.leadership().is_none() {
             let quorum = timeout(GRACE, self.foundation.controller.describe_quorum()).await;
             let quorum =
-                quorum.map_err(|_| "the controller does not respond")?.map_err(|error| error.to_string())?;
+                quorum.map_err(|_| "the controller is not responding")?.map_err(|error| error.to_string())?;
             if !self.foundation.image.wait_for(quorum.high_watermark, GRACE).await {
                 return Err("this broker's metadata is out of date".to_owned());
             }

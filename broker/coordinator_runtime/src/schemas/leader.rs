@@ -113,7 +113,7 @@ fn batches(records: Vec<LogRecord>, bytes_max: usize) -> Result<Vec<Bytes>, Refu
     let batch = |records| {
         encode(records, None).ok().filter(|batch| batch.len() <= bytes_max).ok_or_else(|| {
             Reason::SchemaTooLarge
-                .because(format!("The schema is too large: max.message.bytes of _schemas is {bytes_max}"))
+                .because(format!("The schema is too large: max.message.bytes for _schemas is {bytes_max}"))
         })
     };
     records.chunks(BATCH_RECORDS_MAX).map(batch).collect()

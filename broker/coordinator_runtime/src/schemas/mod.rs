@@ -150,7 +150,7 @@ impl SchemaService {
         for (name, help, value) in [
             ("schemas", "Schemas in the registry", counts.schemas),
             ("versions", "Versions of all subjects, including soft-deleted ones", counts.versions),
-            ("memory_bytes", "Estimated memory of the registry", counts.bytes),
+            ("memory_bytes", "Estimated memory used by the registry", counts.bytes),
             ("memory_max_bytes", "The value of ottla.registry.memory.bytes", self.memory_bytes_max),
             ("id_conflicts", "Records in _schemas that use the id of a different schema", counts.conflicts),
             ("behind", "1 if this broker cannot read the newest schemas", usize::from(is_behind)),
@@ -173,7 +173,7 @@ impl SchemaService {
             ),
             (
                 "unreadable_records",
-                "Records in _schemas that were skipped because they cannot be read",
+                "Records in _schemas that were skipped because they could not be read",
                 &counters.unreadable_records,
             ),
         ] {

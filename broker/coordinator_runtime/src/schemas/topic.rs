@@ -38,7 +38,7 @@ impl SchemaService {
     pub(super) fn leadership(&self) -> Option<Leadership> {
         let image = self.foundation.image.current();
         let topic = image.topic_by_name(SCHEMAS)?;
-        let leader = topic.partitions.iter().next()?.leader.map(|leader| leader.0);
+        let leader = topic.partitions.first()?.leader.map(|leader| leader.0);
         Some(Leadership { topic_id: topic.id.into(), leader })
     }
 
@@ -97,7 +97,7 @@ impl SchemaService {
         let reply = foundation.controller.submit_within(command, REQUEST_TIMEOUT).await;
         let reply = reply.map_err(|error| failed(error.to_string()))?;
         let Some(proto::command_reply::Reply::CreateTopics(created)) = reply.reply else {
-            return Err(failed("the controller refuses it".to_owned()));
+            return Err(failed("the controller rejected it".to_owned()));
         };
         let exists = [0, i32::from(ErrorCode::TopicAlreadyExists.code())];
         if let Some(refused) = created.topics.into_iter().find(|topic| !exists.contains(&topic.error_code)) {

@@ -209,7 +209,7 @@ pub(super) async fn list_offsets(
                     }
                     Err(error) => {
                         failure = error
-                            .about(format_args!("partition {} of \"{}\"", one.partition_index, topic.name))
+                            .about(format_args!("partition {} of \"{}\"", one.partition_index, topic.name));
                     }
                 }
             }

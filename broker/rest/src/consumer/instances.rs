@@ -78,7 +78,7 @@ impl Instances {
         let mut all = self.all.lock();
         let Entry::Vacant(entry) = all.entry(key.clone()) else {
             return Err(Code::NAME_TAKEN.because(format!(
-                "the consumer instance \"{name}\" exists already; delete it or choose another name"
+                "the consumer instance \"{name}\" already exists; delete it or choose another name"
             )));
         };
         // Only their addresses tell anonymous clients apart.

@@ -211,7 +211,7 @@ impl Used {
         let bytes: usize = fields().map(Bytes::len).sum();
         if bytes > BODY_BYTES_MAX {
             return Err(Code::UNREADABLE_RECORD.because(format!(
-                "the record has more than {BODY_BYTES_MAX} bytes; read it with a Kafka client"
+                "the record is larger than {BODY_BYTES_MAX} bytes; read it with a Kafka client"
             )));
         }
         self.is_full = self.records > 0
@@ -268,10 +268,10 @@ fn write_field(field: Option<&[u8]>, format: Format, schemas: &Schemas, out: &mu
         (None, _) | (Some([]), Format::Json) => out.extend_from_slice(b"null"),
         (Some(bytes), Format::Binary) => json::write(&BASE64.encode(bytes), out),
         (Some(bytes), Format::String) => {
-            json::write(str::from_utf8(bytes).map_err(|error| wrong(&error))?, out)
+            json::write(str::from_utf8(bytes).map_err(|error| wrong(&error))?, out);
         }
         (Some(bytes), Format::Json) => {
-            json::write(json::parse::<&RawValue>(bytes).map_err(|error| wrong(&error))?, out)
+            json::write(json::parse::<&RawValue>(bytes).map_err(|error| wrong(&error))?, out);
         }
         (Some(bytes), Format::Schema(_)) => {
             let found =

@@ -14,6 +14,7 @@ use ottla_api::BrokerContext;
 use ottla_api::handlers::authorization::Operation;
 use ottla_api::identity::Identity;
 use ottla_api::quotas::QuotaKind;
+use ottla_api::relay::CLIENT_ID;
 use ottla_metadata::image::{TopicId, TopicImage};
 use ottla_wire::encode::Records;
 use ottla_wire::error_code::ErrorCode;
@@ -26,7 +27,7 @@ use ottla_wire::records::BatchOptions;
 use tokio::time::{Instant, sleep};
 
 use self::queue::Queue;
-use crate::client::{CLIENT_ID, Client, no_topic, partition_of, retry};
+use crate::client::{Client, no_topic, partition_of, retry};
 use crate::error::{Code, RestError, Result, check};
 use crate::limits::{IDLE_PRODUCERS_MAX, PATIENCE, RETRY_PAUSE, SEQUENCES_MAX};
 use crate::throttle::Quota;

@@ -94,10 +94,10 @@ pub(crate) async fn route(service: &Service, call: &Call, group: &str, path: &[&
         ("DELETE", []) => instance.delete().await,
         ("POST", ["subscription"]) => subscribe(call, instance).await?,
         ("DELETE", ["subscription"]) => {
-            instance.subscribe(client, Subscription::None, BTreeSet::new()).await?
+            instance.subscribe(client, Subscription::None, BTreeSet::new()).await?;
         }
         ("POST", ["assignments"]) => {
-            instance.assign(client, partitions(call, Operation::Read).await?).await?
+            instance.assign(client, partitions(call, Operation::Read).await?).await?;
         }
         ("POST", ["positions"]) => seek(call, instance).await?,
         ("POST", ["positions", "beginning"]) => seek_edge(call, instance, Edge::Beginning).await?,
@@ -153,8 +153,9 @@ impl NewInstance {
     fn check(self) -> Result<(String, Settings)> {
         let name = self.name.or(self.id).unwrap_or_else(|| format!("rest-consumer-{}", uuid::Uuid::new_v4()));
         if name.len() > NAME_BYTES_MAX || ["", ".", ".."].contains(&name.as_str()) {
-            return Err(Code::INVALID_SETTING
-                .because(format!("the name must have 1 to {NAME_BYTES_MAX} bytes, and cannot be . or ..")));
+            return Err(Code::INVALID_SETTING.because(format!(
+                "the name must be 1 to {NAME_BYTES_MAX} bytes long and cannot be . or .."
+            )));
         }
         let format = setting(self.format, &format!("format must be {}", Format::NAMES), Format::from_name)?;
         let reset =
@@ -215,7 +216,7 @@ async fn subscribe(call: &Call, instance: &Instance) -> Result<()> {
         }
         (_, Some(pattern)) if pattern.len() > PATTERN_BYTES_MAX => {
             return Err(
-                Code::INVALID.because(format!("topic_pattern can have at most {PATTERN_BYTES_MAX} bytes"))
+                Code::INVALID.because(format!("topic_pattern must not exceed {PATTERN_BYTES_MAX} bytes"))
             );
         }
         (_, Some(pattern)) => {
@@ -226,7 +227,7 @@ async fn subscribe(call: &Call, instance: &Instance) -> Result<()> {
         (Some(topics), None) => {
             for topic in &topics {
                 if topic.is_empty() || topic.len() > NAME_BYTES_MAX {
-                    return Err(Code::INVALID.because("the name of a topic is empty or too long"));
+                    return Err(Code::INVALID.because("a topic name is empty or too long"));
                 }
                 client.may(Operation::Read, topic)?;
             }

@@ -162,7 +162,7 @@ fn encode(
         bytes += record.bytes();
         if bytes > BODY_BYTES_MAX {
             return Err(Code::TOO_LARGE
-                .because(format!("the records of a request can have at most {BODY_BYTES_MAX} bytes")));
+                .because(format!("the records in a request must not exceed {BODY_BYTES_MAX} bytes")));
         }
         records.push(record);
     }

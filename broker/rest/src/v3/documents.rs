@@ -41,7 +41,7 @@ impl Documents {
         let piece = self.unread.split_to(last.map_or(self.unread.len(), |last| last + 1));
         if self.begun.len() + piece.len() > BODY_BYTES_MAX {
             return Err(
-                Code::TOO_LARGE.because(format!("a record can have at most {BODY_BYTES_MAX} bytes of JSON"))
+                Code::TOO_LARGE.because(format!("a record must not exceed {BODY_BYTES_MAX} bytes of JSON"))
             );
         }
         self.begun.extend_from_slice(&piece);

@@ -92,7 +92,7 @@ impl Document {
         let (value, of_value) = values.encode(self.value).await.map_err(|error| error.about("value"))?;
         let record = NewRecord { partition: self.partition_id, key, value, headers, timestamp_ms };
         if record.bytes() > BODY_BYTES_MAX {
-            return Err(Code::TOO_LARGE.because(format!("a record can have at most {BODY_BYTES_MAX} bytes")));
+            return Err(Code::TOO_LARGE.because(format!("a record must not exceed {BODY_BYTES_MAX} bytes")));
         }
         Ok((record, [of_key, of_value]))
     }
@@ -187,7 +187,7 @@ impl<'a> Side<'a> {
         };
         if subject.len() > SUBJECT_BYTES_MAX {
             return Err(
-                Code::BAD_REQUEST.because(format!("a subject can have at most {SUBJECT_BYTES_MAX} bytes"))
+                Code::BAD_REQUEST.because(format!("a subject must not exceed {SUBJECT_BYTES_MAX} bytes"))
             );
         }
         let Client { context, identity, .. } = self.client;

@@ -202,7 +202,7 @@ impl Stream {
         match timeout(PATIENCE, self.answers.send(lines.into())).await {
             Ok(Ok(())) => Ok(()),
             _ => Err(Code::TOO_SLOW.because(
-                "the outcome is unknown for records without an answer: read answers while you send",
+                "the outcome is unknown for records without a response: read responses while you send",
             )),
         }
     }

@@ -26,7 +26,7 @@ pub(super) fn names_and_defaults(types: &Types) -> Result<(), SchemaError> {
                     if let Some(default) = &field.default
                         && !defaults.fits(field.type_id, &default.value, 0)?
                     {
-                        return Err(invalid("field", name, "has a default that does not fit its type"));
+                        return Err(invalid("field", name, "has a default that does not match its type"));
                     }
                 }
             }
@@ -42,7 +42,7 @@ fn identifier(name: &str) -> Result<(), SchemaError> {
     {
         return Ok(());
     }
-    Err(invalid("name", name, "must begin with a letter or '_' and hold only letters, digits and '_'"))
+    Err(invalid("name", name, "must begin with a letter or '_' and contain only letters, digits and '_'"))
 }
 
 struct Defaults<'a> {

@@ -54,13 +54,13 @@ impl Rules<'_> {
             }
             (Kind::Union(branches), _) => self.union(branches, pair.writer, comparison)?,
             (&Kind::Array(reader), &Kind::Array(writer)) => {
-                comparison.require(Pair { reader, writer }, &["items"])?
+                comparison.require(Pair { reader, writer }, &["items"])?;
             }
             (&Kind::Map(reader), &Kind::Map(writer)) => {
-                comparison.require(Pair { reader, writer }, &["values"])?
+                comparison.require(Pair { reader, writer }, &["values"])?;
             }
             (Kind::Record { fields: read, .. }, Kind::Record { fields: written, .. }) => {
-                fields(read, written, comparison)?
+                fields(read, written, comparison)?;
             }
             (Kind::Enum { symbols: read, default: None }, Kind::Enum { symbols: written, .. }) => {
                 symbols(read, written, comparison)?;
@@ -103,7 +103,7 @@ impl Rules<'_> {
             return Ok(());
         }
         comparison.problem("MISSING_UNION_BRANCH", &[], || {
-            format!("no branch of the reader's union reads the writer's {}", excerpt(written.label()))
+            format!("no branch of the reader's union can read the writer's {}", excerpt(written.label()))
         });
         namesake.map_or(Ok(()), |pair| comparison.require(pair, &[written.label()]))
     }

@@ -23,7 +23,7 @@ pub(super) fn decode(types: &Types, bytes: &[u8], budget: &mut Budget) -> Result
 }
 
 fn broken(what: &str) -> SchemaError {
-    SchemaError::Mismatch(format!("the data is cut off or holds no valid {}", excerpt(what)))
+    SchemaError::Mismatch(format!("the data is truncated or has no valid {}", excerpt(what)))
 }
 
 struct Decoder<'a> {

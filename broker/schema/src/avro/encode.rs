@@ -68,7 +68,7 @@ impl Encoder<'_> {
             Kind::String => self.put_with_length(value.as_str()?.as_bytes()),
             Kind::Bytes => self.put_with_length(&bytes_of(value)?),
             Kind::Fixed { size_bytes } => {
-                self.out.extend(bytes_of(value).filter(|bytes| bytes.len() == *size_bytes)?)
+                self.out.extend(bytes_of(value).filter(|bytes| bytes.len() == *size_bytes)?);
             }
             Kind::Enum { symbols, .. } => self.put_count(symbols.get_index_of(value.as_str()?)?),
             Kind::Array(_) | Kind::Map(_) | Kind::Union(_) | Kind::Record { .. } => return None,
@@ -166,7 +166,7 @@ impl Encoder<'_> {
                 self.out.truncate(start);
             } else if std::mem::replace(&mut is_written, true) {
                 return Err(SchemaError::Mismatch(format!(
-                    "the value fits several branches of the union: name one, as in {{\"{}\": ...}}",
+                    "the value matches several branches of the union: name one, as in {{\"{}\": ...}}",
                     excerpt(label)
                 )));
             }
@@ -174,7 +174,7 @@ impl Encoder<'_> {
         if is_written {
             Ok(())
         } else {
-            Err(SchemaError::Mismatch("the value fits no branch of the union".into()))
+            Err(SchemaError::Mismatch("the value matches no branch of the union".into()))
         }
     }
 }

@@ -24,7 +24,7 @@ const MAX_VALUE_DEPTH: usize = 200;
 fn deeper(depth: usize) -> Result<usize, SchemaError> {
     if depth == MAX_VALUE_DEPTH {
         return Err(SchemaError::TooComplex(format!(
-            "the value nests more than {MAX_VALUE_DEPTH} levels deep"
+            "the value is nested more than {MAX_VALUE_DEPTH} levels deep"
         )));
     }
     Ok(depth + 1)

@@ -132,7 +132,7 @@ impl<'a> Parser<'a> {
             let id = self.any_type(document, namespace)?;
             let label = self.types[id].label();
             if branches.insert(label.to_owned(), id).is_some() {
-                return Err(invalid("type", label, "is in one union twice"));
+                return Err(invalid("type", label, "appears twice in a union"));
             }
         }
         Ok(self.types.add(Type { kind: Kind::Union(branches), named: None, properties: Vec::new() }))
@@ -218,7 +218,7 @@ impl<'a> Parser<'a> {
                 properties: properties(document, &FIELD_ATTRIBUTES),
             };
             if fields.insert(name.to_owned(), field).is_some() {
-                return Err(invalid("field", name, "is in one record twice"));
+                return Err(invalid("field", name, "appears twice in a record"));
             }
         }
         fields.shrink_to_fit();
@@ -279,7 +279,7 @@ fn enumeration(document: &Document) -> Result<Kind, SchemaError> {
     let mut symbols = IndexSet::new();
     for symbol in given.ok_or_else(|| lacks(document, "a list of \"symbols\""))? {
         if !symbols.insert(symbol.to_owned()) {
-            return Err(invalid("symbol", symbol, "is in one enum twice"));
+            return Err(invalid("symbol", symbol, "appears twice in an enum"));
         }
     }
     match document.text_of("default") {

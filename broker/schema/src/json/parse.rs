@@ -265,7 +265,7 @@ impl<'a> Parser<'a> {
             // Clients bring the schemas of the drafts along, so nobody registers those.
             if Draft::at(reference).is_none() {
                 self.flaw(format_args!(
-                    "'{}' is neither a part of the schema nor one of its references",
+                    "'{}' is neither part of the schema nor one of its references",
                     excerpt(reference)
                 ));
             }
@@ -310,7 +310,7 @@ impl<'a> Parser<'a> {
             "array" => TypeRules::Array(Box::new(self.array_rules())),
             "object" => TypeRules::Object(Box::new(self.object_rules())),
             _ => {
-                self.flaw(format_args!("'{}' is not a type of JSON Schema", excerpt(name)));
+                self.flaw(format_args!("'{}' is not a JSON Schema type", excerpt(name)));
                 return None;
             }
         })

@@ -39,7 +39,7 @@ impl Validator<'_> {
         self.budget.spend(2)?;
         if self.depth == MAX_NESTED_SCHEMAS {
             return Err(SchemaError::TooComplex(format!(
-                "more than {MAX_NESTED_SCHEMAS} schemas apply within each other: do references lead in a circle?"
+                "more than {MAX_NESTED_SCHEMAS} schemas are nested: are the references circular?"
             )));
         }
         let (node, start) = (&self.graph[id], self.evaluated.len());
@@ -79,7 +79,7 @@ impl Validator<'_> {
                 "expected one of the values that the schema lists".into()
             }),
             Shape::Not(inner) => {
-                ensure(!self.fits(*inner, value)?, || "the value fits what \"not\" forbids".into())
+                ensure(!self.fits(*inner, value)?, || "the value matches what \"not\" forbids".into())
             }
             Shape::Combination(combination) => self.combination(combination, value),
             Shape::Conditional { condition, then, otherwise } => {
@@ -109,9 +109,9 @@ impl Validator<'_> {
                 }
             }
         }
-        ensure(fitting > 0, || "the value fits none of the alternatives".into())?;
+        ensure(fitting > 0, || "the value matches none of the alternatives".into())?;
         ensure(fitting == 1 || *quantifier == Quantifier::Any, || {
-            "the value fits several branches of \"oneOf\"".into()
+            "the value matches several branches of \"oneOf\"".into()
         })
     }
 
@@ -136,12 +136,12 @@ impl Validator<'_> {
                 let outcome = self.member(wanted, item, position, None);
                 found += usize::from(self.budget.settle_attempt(outcome)?);
             }
-            count(rules.contained, found, "items that fit \"contains\"")?;
+            count(rules.contained, found, "items that match \"contains\"")?;
         }
         if rules.is_unique {
             let distinct: HashSet<_> =
                 items.iter().map(|item| ValueKey::new(item, self.budget)).collect::<Result<_, _>>()?;
-            ensure(distinct.len() == items.len(), || "expected items that all differ".into())?;
+            ensure(distinct.len() == items.len(), || "expected all items to be unique".into())?;
         }
         Ok(())
     }

@@ -90,7 +90,7 @@ fn dependencies_first<'a>(
             stack.push((path, true));
             stack.extend(paths(file).map(|path| (path, false)));
         } else {
-            return Err(SchemaError::Invalid(format!("the imports of {} lead back to it", excerpt(path))));
+            return Err(SchemaError::Invalid(format!("{} is part of an import cycle", excerpt(path))));
         }
     }
     Ok(order)

@@ -54,7 +54,7 @@ impl ElementCount {
 
 pub(super) fn check_depth(depth: usize, depth_max: usize) -> Result<(), SchemaError> {
     if depth > depth_max {
-        return Err(SchemaError::TooComplex(format!("more than {depth_max} levels are nested: use fewer")));
+        return Err(SchemaError::TooComplex(format!("nesting exceeds {depth_max} levels: reduce it")));
     }
     Ok(())
 }
@@ -62,7 +62,7 @@ pub(super) fn check_depth(depth: usize, depth_max: usize) -> Result<(), SchemaEr
 pub(super) fn check_name_length(bytes: usize) -> Result<(), SchemaError> {
     if bytes > MAX_NAME_BYTES {
         return Err(SchemaError::TooComplex(format!(
-            "a name has more than {MAX_NAME_BYTES} bytes: shorten it"
+            "a name is longer than {MAX_NAME_BYTES} bytes: shorten it"
         )));
     }
     Ok(())

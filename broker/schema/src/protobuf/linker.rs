@@ -137,7 +137,7 @@ impl Linker<'_> {
         } else {
             self.note_flaw(
                 &field.name,
-                "has a number that the extended message does not offer for extensions",
+                "has a number that the extended message does not allow for extensions",
             );
         }
         Ok(())
@@ -177,7 +177,7 @@ impl Linker<'_> {
             Literal::Message(_) | Literal::List(_) => false,
         };
         if !standard_option(&field.options, "default").is_none_or(default_fits) {
-            self.note_flaw(&field.name, "has a default that does not fit its type");
+            self.note_flaw(&field.name, "has a default that does not match its type");
         }
         Ok(Member { is_packed: member.can_be_packed() && packed.unwrap_or(self.is_proto3), ..member })
     }

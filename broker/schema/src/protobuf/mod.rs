@@ -139,8 +139,7 @@ impl ProtobufSchema {
             let message = parent.messages.get(index as usize)?;
             Some((message, self.symbols.child(scope, &message.name)?))
         });
-        let absent =
-            || SchemaError::Mismatch(format!("the schema has no message at the indexes {indexes:?}"));
+        let absent = || SchemaError::Mismatch(format!("the schema has no message at index path {indexes:?}"));
         found.map(|(_, id)| id).ok_or_else(absent)
     }
 }

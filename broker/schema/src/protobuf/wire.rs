@@ -31,7 +31,7 @@ impl Raw<'_> {
 }
 
 pub(super) fn malformed() -> SchemaError {
-    SchemaError::Mismatch("the bytes are cut off or are not a Protobuf message".into())
+    SchemaError::Mismatch("the data is truncated or is not a Protobuf message".into())
 }
 
 /// Takes a field off the front of `bytes`: its number, how it is written, and its value.

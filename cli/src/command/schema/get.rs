@@ -19,7 +19,7 @@ use crate::registry::{Registry, version_path};
   ottla schema get --id 7"
 )]
 pub(crate) struct Get {
-    /// Subject to print a schema of
+    /// Print a schema from this subject
     #[arg(required_unless_present = "id", value_parser = super::subject)]
     subject: Option<String>,
     /// Print this version, even if it is soft-deleted [default: the latest]

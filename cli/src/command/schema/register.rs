@@ -26,7 +26,7 @@ struct Candidate {
     /// Read the file as avro, json (JSON Schema) or protobuf [default: detected from its name and content]
     #[arg(long = "type", value_name = "TYPE", value_parser = shapes::schema_type)]
     schema_type: Option<SchemaType>,
-    /// Resolve an Avro name, a $ref or an import to a subject, by default to its latest version; repeatable
+    /// Map an Avro name, a $ref or an import to a subject (the latest version by default); repeatable
     #[arg(long = "reference", value_name = "NAME=SUBJECT[:VERSION]", value_parser = reference)]
     references: Vec<Reference>,
 }
@@ -39,7 +39,7 @@ struct Candidate {
 pub(crate) struct Register {
     #[command(flatten)]
     candidate: Candidate,
-    /// Store the schema in its normal form, so that the order of properties or imports does not matter
+    /// Normalize the schema before storing it, so that the order of properties or imports does not matter
     #[arg(long)]
     normalize: bool,
 }

@@ -1,5 +1,5 @@
-# Encrypts the connections of clients and between brokers, with the certificate in the secret ottla-tls. It contains two files:
-# tls-combined.pem with the key and the certificate chain, and ca.crt with the authority. cert-manager can create both
+# Encrypts client and inter-broker connections, with the certificate in the secret ottla-tls. It contains two files:
+# tls-combined.pem with the key and the certificate chain, and ca.crt with the CA certificate. cert-manager can create both
 # (additionalOutputFormats: CombinedPEM). To create them yourself:
 #
 #   cat tls.key tls.crt > tls-combined.pem

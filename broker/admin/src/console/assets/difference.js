@@ -60,7 +60,7 @@ export function difference(before, after) {
   const changed = (index) => rows.filter((row) => row[2] && row[index] !== null).length;
   return {
     element: [h("div", { class: before === undefined ? "lines" : "lines sides" }, drawn),
-      rows.length > ROWS_MAX ? h("div", { class: "pager" }, `The first ${count(ROWS_MAX)} of ${count(rows.length)} lines. “ottla schema get” prints all of them.`) : null],
+      rows.length > ROWS_MAX ? h("div", { class: "pager" }, `Showing the first ${count(ROWS_MAX)} of ${count(rows.length)} lines. “ottla schema get” prints all of them.`) : null],
     removed: changed(0),
     added: changed(1),
   };

@@ -7,7 +7,7 @@ import { count, schemaType } from "./format.js";
 
 /** The fields for a key or a value, and `read()`, which gives it as the API takes it. */
 function content(title, input, schema) {
-  const formats = [...(schema ? [["json", `JSON, encoded as ${schemaType(schema.type)} (version ${schema.version})`]] : []), ["text", "text"], ["base64", "bytes in base64"], ["null", "null"]];
+  const formats = [...(schema ? [["json", `JSON, encoded as ${schemaType(schema.type)} (version ${schema.version})`]] : []), ["text", "text"], ["base64", "base64-encoded bytes"], ["null", "null"]];
   const format = choice(`${input.name}_format`, formats, { onchange: () => (input.disabled = format.value === "null") });
   return { fields: [field(title, input), field(`${title} format`, format)], read: () => (input.disabled ? null : { [format.value]: input.value }) };
 }

@@ -30,11 +30,11 @@ export function users(given) {
 function setPassword(shell, user) {
   const secret = (name, autofocus) => h("input", { type: "password", name, required: true, autocomplete: "new-password", autofocus });
   return changeWith(shell, user ? `${user.name} has a new password.` : "The user was added.", {
-    title: user ? `Set the password of ${user.name}` : "Add a user",
+    title: user ? `Set the password for ${user.name}` : "Add a user",
     action: user ? "Set password" : "Add",
     fields: [
       user ? null : field("Name", h("input", { type: "text", name: "user", required: true, autofocus: true, autocomplete: "off", spellcheck: "false" })),
-      h("div", { class: "pair" }, field("Password", secret("password", Boolean(user))), field("Repeat the password", secret("again"))),
+      h("div", { class: "pair" }, field("Password", secret("password", Boolean(user))), field("Confirm password", secret("again"))),
       isSecureContext ? null : h("p", { class: "soft" }, "This connection is not encrypted. If you do not trust the network, use “ottla user add”, which does not send the password."),
     ],
     async submit({ elements }) {
@@ -52,7 +52,7 @@ function drop(shell, user) {
     title: `Delete ${user.name}?`,
     action: "Delete",
     danger: true,
-    fields: h("p", {}, "This user can then no longer sign in with SCRAM. The user's ACLs and quotas remain."),
+    fields: h("p", {}, "This user will no longer be able to sign in with SCRAM. The user's ACLs and quotas remain."),
     submit: () => remove(`/users/${part(user.name)}`),
   });
 }

@@ -10,7 +10,7 @@ impl Judge<'_, '_> {
             self.problem(
                 "UNIQUE_ITEMS_ADDED",
                 &["uniqueItems"],
-                "only the reader demands that all items differ",
+                "only the reader requires all items to be unique",
             );
         }
         let read_rest = Rest::of(self.readers, read.rest.or(read.unevaluated));
@@ -64,10 +64,10 @@ impl Judge<'_, '_> {
             (Rest::Open, _) | (_, Rest::Closed) => {}
             (Rest::PartlyOpen(reader), Rest::PartlyOpen(writer)) => self.require(reader, writer, &path)?,
             (Rest::PartlyOpen(_), Rest::Open) => {
-                self.problem(narrowed, &path, "only the reader restricts these items")
+                self.problem(narrowed, &path, "only the reader restricts these items");
             }
             (Rest::Closed, _) => {
-                self.problem("ADDITIONAL_ITEMS_REMOVED", &path, "only the writer allows further items")
+                self.problem("ADDITIONAL_ITEMS_REMOVED", &path, "only the writer allows additional items");
             }
         }
         Ok(())

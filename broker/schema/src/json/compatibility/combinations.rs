@@ -34,7 +34,7 @@ impl Judge<'_, '_> {
             self.problem(
                 "COMBINED_TYPE_SUBSCHEMAS_CHANGED",
                 &[],
-                "a branch has no compatible partner in the other schema",
+                "a branch has no compatible counterpart in the other schema",
             );
             self.explain_with_twins(readers, writers)?;
         }

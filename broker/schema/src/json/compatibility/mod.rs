@@ -98,7 +98,7 @@ impl Judge<'_, '_> {
             self.problem(
                 code,
                 path,
-                "one schema lists this, and it does not agree with what the other allows for the rest",
+                "one schema lists this, and it conflicts with what the other allows for unlisted entries",
             );
         }
         self.require(reader, writer, path)
@@ -179,6 +179,6 @@ fn describe(shape: &Shape) -> &'static str {
         }
         Shape::Combination(_) => "a choice of types",
         Shape::Conditional { .. } => "a condition",
-        Shape::Reference(_) | Shape::Unresolved(_) => "a reference that leads to no schema",
+        Shape::Reference(_) | Shape::Unresolved(_) => "a reference that cannot be resolved",
     }
 }

@@ -114,14 +114,14 @@ impl Judge<'_, '_> {
                 self.problem(
                     "ADDITIONAL_PROPERTIES_NARROWED",
                     &path,
-                    "only the reader restricts further properties",
+                    "only the reader restricts additional properties",
                 );
             }
             (Rest::Closed, _) => {
                 self.problem(
                     "ADDITIONAL_PROPERTIES_REMOVED",
                     &path,
-                    "only the writer allows further properties",
+                    "only the writer allows additional properties",
                 );
             }
         }
@@ -129,7 +129,7 @@ impl Judge<'_, '_> {
     }
 
     fn dependencies(&mut self, read: &ObjectRules, written: &ObjectRules) -> Outcome {
-        const DEMANDS_MORE: &str = "the reader demands more of an object with this property than the writer";
+        const DEMANDS_MORE: &str = "the reader is stricter than the writer about objects with this property";
         for (name, needed) in &read.dependent_names {
             needed.iter().chain([name]).try_for_each(|name| self.pay_for(name))?;
             let code = match written.dependent_names.get(name) {
@@ -155,7 +155,7 @@ impl Judge<'_, '_> {
 
 const NEEDS_DEFAULT: &str = "only the reader requires this property, and it has no default";
 const WRITER_IS_OPEN: &str = "only the reader lists this property, and the writer's open object allows any value \
-    for it: use \"additionalProperties\": false from the first version on, or the compatibility policy LENIENT";
+    for it: use \"additionalProperties\": false from the first version on, or the LENIENT compatibility policy";
 
 fn rest(graph: &Graph, rules: &ObjectRules) -> Rest {
     Rest::of(graph, rules.additional.or(rules.unevaluated))

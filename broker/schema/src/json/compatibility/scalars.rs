@@ -29,7 +29,9 @@ impl Judge<'_, '_> {
                 }),
                 (Some(read), Some(written)) if read.cmp(&written) == tighter => {
                     self.comparison.problem(&code(keyword, change), &[keyword], || {
-                        format!("the reader's limit of {read} is tighter than the writer's of {written}")
+                        format!(
+                            "the reader's limit of {read} is tighter than the writer's limit of {written}"
+                        )
                     });
                 }
                 _ => {}
@@ -51,7 +53,7 @@ impl Judge<'_, '_> {
             None => "MULTIPLE_OF_ADDED",
         };
         self.comparison
-            .problem(code, &["multipleOf"], || format!("only the reader demands multiples of {divisor}"));
+            .problem(code, &["multipleOf"], || format!("only the reader requires multiples of {divisor}"));
     }
 
     pub(super) fn strings(&mut self, read: &StringRules, written: &StringRules) -> Outcome {

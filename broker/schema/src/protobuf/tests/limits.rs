@@ -99,7 +99,7 @@ fn imports_may_be_long_chains_and_diamonds_but_no_circles() {
     let mut imports: Vec<_> = (0..5000).map(link).collect();
     assert!(ProtobufSchema::parse("import '0';", &imports).is_ok());
     imports.push(import("5000", "import '0';"));
-    assert!(ProtobufSchema::parse("import '0';", &imports).unwrap_err().to_string().contains("lead back"));
+    assert!(ProtobufSchema::parse("import '0';", &imports).unwrap_err().to_string().contains("cycle"));
 }
 
 #[test]

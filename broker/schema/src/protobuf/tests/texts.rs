@@ -49,7 +49,7 @@ fn extensions_can_be_left_out() {
 fn what_is_no_schema_is_refused_with_the_reason() {
     for (body, reason) in [
         ("\nmessage {", "line 2: expected a name"),
-        ("message A {", "the text ends"),
+        ("message A {", "reached the end"),
         ("/* message A {}", "expected message"),
         ("import 'a", "not closed"),
         ("message A { B b = 1; }", "type B is unknown"),

@@ -65,7 +65,7 @@ impl Parser<'_> {
 
     fn syntax(&mut self) -> Result<Option<Syntax>, SchemaError> {
         if self.input.keyword("edition") {
-            return Err(self.input.error("editions are not supported: use the syntax proto2 or proto3"));
+            return Err(self.input.error("editions are not supported: use proto2 or proto3 syntax"));
         }
         if !self.input.keyword("syntax") {
             return Ok(None);

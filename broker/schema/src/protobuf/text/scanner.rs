@@ -47,7 +47,7 @@ impl<'a> Scanner<'a> {
     pub(super) fn expected(&self, what: &str) -> SchemaError {
         match self.rest.split_whitespace().next() {
             Some(found) => self.error(&format!("expected {what}, but found {:?}", excerpt(found))),
-            None => self.error(&format!("expected {what}, but the text ends")),
+            None => self.error(&format!("expected {what}, but reached the end")),
         }
     }
 
@@ -100,7 +100,7 @@ impl<'a> Scanner<'a> {
 
     pub(super) fn integer(&mut self) -> Result<i32, SchemaError> {
         let factor = if self.sign('-') { -1 } else { 1 };
-        self.take("a number of 32 bits", is_in_word, |word| (parse_integer(word)? * factor).try_into().ok())
+        self.take("a 32-bit integer", is_in_word, |word| (parse_integer(word)? * factor).try_into().ok())
     }
 
     /// A number or the name of a constant.
@@ -120,7 +120,7 @@ impl<'a> Scanner<'a> {
     /// Quoted texts that follow each other are one.
     pub(super) fn quoted(&mut self) -> Result<Vec<u8>, SchemaError> {
         if !self.is_at_quote() {
-            return Err(self.expected("text in quotes"));
+            return Err(self.expected("a quoted string"));
         }
         let mut bytes = Vec::new();
         while self.is_at_quote() {
@@ -142,6 +142,6 @@ impl<'a> Scanner<'a> {
     }
 
     pub(super) fn quoted_text(&mut self) -> Result<String, SchemaError> {
-        String::from_utf8(self.quoted()?).map_err(|_| self.error("the text in quotes is not UTF-8"))
+        String::from_utf8(self.quoted()?).map_err(|_| self.error("the quoted string is not UTF-8"))
     }
 }

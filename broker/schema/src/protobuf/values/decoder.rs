@@ -116,7 +116,7 @@ impl Decoder<'_> {
         let mut object = Map::from_iter([(well_known::TYPE_KEY.to_owned(), url)]);
         match self.single(value_type, &content, depth)? {
             Value::Object(fields) if message.is_some_and(|id| WellKnown::of(&self.symbols[id]).is_none()) => {
-                object.extend(fields)
+                object.extend(fields);
             }
             other => drop(object.insert("value".into(), other)),
         }

@@ -97,7 +97,7 @@ impl Encoder<'_> {
             }
             _ => {
                 return Err(SchemaError::Mismatch(format!(
-                    "expected only \"value\" beside the type {}",
+                    "expected only \"value\" alongside the type {}",
                     excerpt(url)
                 )));
             }
@@ -131,7 +131,7 @@ impl Encoder<'_> {
                 return Err(refusal(name, "is given twice"));
             }
             if member.oneof.is_some_and(|oneof| !oneofs.insert(oneof)) {
-                return Err(refusal(name, "is given with another field of its oneof"));
+                return Err(refusal(name, "is set along with another field in its oneof"));
             }
         }
         // Counting first spares a small value the search through a wide message.
