@@ -33,7 +33,7 @@ use tonic::transport::{Channel, Endpoint, Server};
 use tonic::{Code, Request, Status};
 use uuid::Uuid;
 
-use super::{AdminService, limit_strangers, node_gate};
+use super::{AdminService, limit_clients, node_gate};
 
 struct Authority(CertifiedIssuer<'static, KeyPair>);
 
@@ -273,7 +273,7 @@ async fn the_settings_of_a_topic_take_a_right_of_their_own() {
 async fn ask_for_acls(properties: &Arc<Properties>, caller: GrpcCaller, name_bytes: usize) -> Option<Code> {
     const PLAIN: SecurityProtocol = SecurityProtocol::Plaintext;
     let admin = admin(properties, PLAIN, PLAIN);
-    let mut routes = limit_strangers(admin.routes(), &admin, &by_secret(SECRET, true));
+    let mut routes = limit_clients(admin.routes(), &admin, &by_secret(SECRET, true));
     let filter = AclFilter { resource_name: Some("x".repeat(name_bytes)), ..Default::default() };
     let message = prost::Message::encode_to_vec(&ListAclsRequest { filter: Some(filter) });
     // No compression, the length, the message.
@@ -339,7 +339,7 @@ async fn only_strangers_are_kept_from_reflection() {
     let ask = async |properties: Properties, name: &str| {
         let admin = admin(&Arc::new(properties), PLAIN, PLAIN);
         let reflection = axum::Router::new().fallback(async || "what there is");
-        let mut routes = limit_strangers(Routes::from(reflection), &admin, &by_secret(SECRET, true));
+        let mut routes = limit_clients(Routes::from(reflection), &admin, &by_secret(SECRET, true));
         let request = axum::http::Request::post("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo");
         let mut request = request.body(axum::body::Body::empty()).unwrap();
         request.extensions_mut().insert(GrpcCaller {
