@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 const REACHED_BY_CLIENTS: [&str; 4] = ["admin/src", "api/src", "coordinator_runtime/src", "security/src"];
 
 /// Lines without a limit, by their texts.
-const UNLIMITED: [&str; 18] = [
+const UNLIMITED: [&str; 19] = [
     // The audit log names every change. A change costs an entry in the log of the cluster, and needs a right.
     "{deed}",
     "ACL removed",
@@ -15,6 +15,7 @@ const UNLIMITED: [&str; 18] = [
     "quota changed",
     "SCRAM credentials changed",
     "delegation token changed",
+    "schema registry changed",
     // Files and properties change, not requests.
     "reloaded the security settings",
     "cannot reload the security settings; keeping the old ones",

@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     fn raw(text: &str) -> &RawValue {
-        parse(text.as_bytes()).unwrap()
+        serde_json::from_str(text).unwrap()
     }
 
     #[test]

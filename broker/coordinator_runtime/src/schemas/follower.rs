@@ -138,10 +138,14 @@ impl SchemaService {
             match ErrorCode::from_code(answer.error_code) {
                 ErrorCode::None if !was_absent => {}
                 ErrorCode::None | ErrorCode::OffsetOutOfRange if request.offset > 0 => {
-                    tracing::warn!(
-                        was_absent,
-                        "this broker's schemas may differ from those in _schemas; reading the topic again"
-                    );
+                    static DIFFERS: LogLimit = LogLimit::of_events();
+                    if let Some(left_out) = DIFFERS.line(&()) {
+                        tracing::warn!(
+                            was_absent,
+                            left_out,
+                            "this broker's schemas may differ from those in _schemas; reading the topic again"
+                        );
+                    }
                     drop(self.start_again(leadership.topic_id).await);
                     continue;
                 }
@@ -154,7 +158,9 @@ impl SchemaService {
                 break;
             }
             if offset == request.offset {
-                return Err(format!("the leader of _schemas sent no complete batch at offset {offset}"));
+                return Err(format!(
+                    "the leader of _schemas did not send a complete batch at offset {offset}"
+                ));
             }
         }
         // Waiting for the write lock holds up readers, so we take it only if there is something to write.

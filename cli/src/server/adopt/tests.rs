@@ -124,7 +124,6 @@ fn without_a_readable_log_topics_come_from_the_directories_and_nothing_is_delete
     std::fs::remove_dir_all(missing.path("__cluster_metadata-0")).unwrap();
     missing.partition("__consumer_offsets-0", "CQAAAAAAAAAAAAAAAAAAAA");
     missing.partition("__share_group_state-0", "CgAAAAAAAAAAAAAAAAAAAA");
-    missing.partition("_schemas-0", "CwAAAAAAAAAAAAAAAAAAAA");
     let damaged = Disk::new();
     damaged.change("__cluster_metadata-0/00000000000000000064.log", |bytes| bytes[200] ^= 1);
     let gone = Disk::new();
