@@ -1,7 +1,7 @@
 //! A raw connection to one broker. The test decides what to send and when, and nothing is retried.
 
 use std::io::{Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::net::{Shutdown, TcpStream, ToSocketAddrs};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
@@ -60,6 +60,17 @@ impl Connection {
             decoder.skip_tagged_fields()?;
         }
         Ok(R::Response::decode(&mut decoder, version)?)
+    }
+
+    /// To the broker, this looks like a client that has closed its connection.
+    pub fn stop_sending(&self) -> Result<()> {
+        Ok(self.0.shutdown(Shutdown::Write)?)
+    }
+
+    /// Skips all answers until the broker closes the connection.
+    pub fn await_end(mut self) -> Result<()> {
+        std::io::copy(&mut self.0, &mut std::io::sink())?;
+        Ok(())
     }
 
     /// One request and its answer.

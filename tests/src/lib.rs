@@ -6,6 +6,7 @@
 
 mod cluster;
 mod command;
+mod committer;
 mod connection;
 mod curl;
 mod dice;
@@ -18,6 +19,7 @@ mod verify;
 
 pub use cluster::{Cluster, eventually, from_environment};
 pub use command::{Output, binary, ottla};
+pub use committer::Committer;
 pub use connection::{Connection, Produced, call_once};
 pub use curl::{HttpAnswer, curl};
 pub use dice::Dice;

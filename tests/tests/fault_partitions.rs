@@ -11,7 +11,9 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
-use ottla_tests::{Cluster, Connection, Dice, Network, Traffic, Verify, eventually, from_environment};
+use ottla_tests::{
+    Cluster, Committer, Connection, Dice, Network, Traffic, Verify, eventually, from_environment,
+};
 use ottla_wire::error_code::ErrorCode;
 
 const PARTITIONS: u64 = 6;
@@ -368,4 +370,34 @@ fn s_r18_a_fifth_of_all_packets_is_lost_and_one_line_is_slow() {
     assert!(meanwhile > seconds / 2, "nothing went on: {meanwhile} batches");
     verify.await_writes(PARTITIONS, WRITES_LIMIT).unwrap();
     verify.finish_held(&lab.cluster, 300).unwrap_or_else(|error| panic!("{error:#}"));
+}
+
+/// The client's system keeps sending the commit after the client has closed its connection, with longer and longer pauses. It gets through
+/// seconds after the network has healed, and the end of the connection only follows when the node has acknowledged it.
+#[test]
+#[ignore = "needs root"]
+fn a_commit_that_the_network_delivers_late_does_not_undo_newer_ones() {
+    let network = Network::create(1).unwrap();
+    let mut cluster = Cluster::prepare_at(network.addresses(), &[]).unwrap();
+    cluster.nodes[0].run_by(&network.runner(0));
+    cluster.nodes[0].start().unwrap();
+    cluster.await_brokers(1).unwrap();
+    cluster.create_topic("t", 1, 1, &[]).unwrap();
+    let open = || Committer::open(&cluster.nodes[0].kafka(), "t", PATIENCE).unwrap();
+    let mut old = open();
+    (1..50).try_for_each(|offset| old.commit(offset)).unwrap();
+    network.cut_clients(0).unwrap();
+    old.connection.send(Committer::VERSION, &old.request(50)).unwrap();
+    // Between two tries, which come after about 3.3 s and 6.6 s.
+    std::thread::sleep(Duration::from_secs(4));
+    drop(old);
+    network.heal().unwrap();
+    let mut new = open();
+    new.commit(60).unwrap();
+    eventually(PATIENCE, "the late commit", || {
+        assert_eq!(new.committed()?, 60);
+        Ok(cluster.logs().contains("after its client had given up").then_some(()))
+    })
+    .unwrap();
+    assert_eq!(new.committed().unwrap(), 60);
 }

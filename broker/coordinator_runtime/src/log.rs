@@ -1,5 +1,5 @@
 //! Shared code of all coordinators that keep their state in a partition: reads the partition when its leadership begins, builds
-//! batches from records, and chooses the error for clients when a batch is refused. `coordinator_term.rs` decides whether the
+//! batches from records, and chooses the error for clients when a batch is refused. `term.rs` decides whether the
 //! coordinator can answer.
 //!
 //! A new leader reads its whole log, including records above the high watermark, because those can only be lost together with

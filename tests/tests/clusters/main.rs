@@ -9,6 +9,7 @@ mod apply;
 mod directories;
 mod groups;
 mod http_ports;
+mod late_requests;
 mod metrics;
 mod operator;
 mod processes;

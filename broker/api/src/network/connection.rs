@@ -29,6 +29,7 @@ use tokio_util::sync::CancellationToken;
 use super::authentication::{Admitted, Authentication};
 use super::frame_reader::{FrameError, FrameReader};
 use super::in_flight::{Arrived, Asked, InFlight, is_steady};
+use super::late_requests::LateRequests;
 use super::request_clock::RequestClock;
 use super::stream::{Stream, WriteSide};
 use super::writer::Outbox;
@@ -84,6 +85,8 @@ pub struct ConnectionContext {
 pub(crate) enum Ending {
     #[error("closed by the client")]
     ByClient,
+    #[error("the client gave up before its request arrived")]
+    Late,
     #[error("idle for longer than connections.max.idle.ms")]
     Idle,
     #[error("the client sent no request within {} s", FIRST_REQUEST_MAX.as_secs())]
@@ -138,6 +141,8 @@ pub(crate) async fn serve(
         stall: None,
         large: None,
         has_more: false,
+        late: LateRequests::new(Instant::now()),
+        may_be_late: false,
         waiting: FuturesOrdered::new(),
         waiting_bytes: 0,
         outbox: Outbox::default(),
@@ -221,6 +226,9 @@ struct Connection {
     large: Option<Bytes>,
     /// Complete requests may be left in the reader: a limit, or the turn of others, came first.
     has_more: bool,
+    late: LateRequests,
+    /// The next request waits until we know whether its client has given up.
+    may_be_late: bool,
 }
 
 /// How a connection went on that holds memory.
@@ -251,6 +259,16 @@ impl Connection {
         let mut written_bytes = 0;
         loop {
             self.dispatch_arrived()?;
+            if std::mem::take(&mut self.may_be_late) {
+                drop((read_side, write_side));
+                stream.acknowledge_now();
+                (read_side, write_side) = stream.split();
+                if self.late.has_client_left(&mut self.reader, &mut read_side).await? {
+                    return Err(Ending::Late);
+                }
+                active_at = Instant::now();
+                continue;
+            }
             let drained = self.outbox.is_empty() || self.outbox.write(&mut write_side).await?;
             self.clock.written(self.outbox.bytes());
             let may_read = self.may_dispatch();
@@ -468,12 +486,20 @@ impl Connection {
         let mut any = false;
         let bytes_max = self.outbox.bytes() + TURN_ANSWER_BYTES_MAX;
         self.has_more = true;
+        let mut now = None;
         for _ in 0..TURN_REQUESTS_MAX {
             if !self.may_dispatch() || self.outbox.bytes() >= bytes_max {
                 break;
             }
-            if self.reader.next_api().is_some_and(|api| !is_steady(api) && self.recipient.must_wait(api)) {
+            let api = self.reader.next_api();
+            if api.is_some_and(|api| !is_steady(api) && self.recipient.must_wait(api)) {
                 self.muted_until = self.muted_until.max(Some(Instant::now() + MEMORY_PAUSE));
+                break;
+            }
+            if let Some(api) = api.filter(|_| self.reader.has_frame())
+                && self.late.must_check(api, *now.get_or_insert_with(Instant::now))
+            {
+                self.may_be_late = true;
                 break;
             }
             let Some(frame) = self.reader.next()? else {

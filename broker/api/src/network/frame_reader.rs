@@ -127,6 +127,11 @@ impl FrameReader {
         Ok(Some(frame.freeze()))
     }
 
+    /// Whether the next frame is complete.
+    pub(crate) fn has_frame(&self) -> bool {
+        matches!(self.announced(), Ok(Some(length)) if self.buffer.len() >= 4 + length)
+    }
+
     /// The API that the next frame is for, as far as it has come.
     pub(crate) fn next_api(&self) -> Option<i16> {
         self.buffer.get(4..6)?.try_into().ok().map(i16::from_be_bytes)

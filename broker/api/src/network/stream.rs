@@ -36,6 +36,16 @@ pub(crate) struct TlsWriter<'a> {
 }
 
 impl Stream {
+    /// Sends TCP's acknowledgement without the usual delay of 40 ms. After packets were lost, the client sends nothing else before that.
+    pub(crate) fn acknowledge_now(&self) {
+        let socket = match self {
+            Self::Plain(socket) => socket,
+            Self::Tls(stream) => stream.get_ref().0,
+        };
+        // If this fails, the connection is broken, and the next read says so.
+        let _ = rustix::net::sockopt::set_tcp_quickack(socket, true);
+    }
+
     /// Both sides.
     pub(crate) fn split(&mut self) -> (ReadSide<'_>, WriteSide<'_>) {
         match self {
@@ -44,8 +54,9 @@ impl Stream {
                 (ReadSide::Plain(read), WriteSide::Plain(write))
             }
             Self::Tls(stream) => {
+                let unflushed = stream.get_ref().1.wants_write();
                 let (read, half) = tokio::io::split(&mut **stream);
-                (ReadSide::Tls(read), WriteSide::Tls(TlsWriter { half, unflushed: false }))
+                (ReadSide::Tls(read), WriteSide::Tls(TlsWriter { half, unflushed }))
             }
         }
     }
