@@ -50,6 +50,11 @@ impl Registry {
         self.marked(mark).map(|entry| entry.serial).ok_or_else(Refusal::no_schema)
     }
 
+    /// The type of the schema that a record names.
+    pub fn schema_type(&self, mark: SchemaMark) -> Result<SchemaType, Refusal> {
+        self.marked(mark).map(|entry| entry.content.schema_type).ok_or_else(Refusal::no_schema)
+    }
+
     /// The texts of the schema that a record names.
     pub fn source(&self, mark: SchemaMark) -> Result<Source, Refusal> {
         let entry = self.marked(mark).ok_or_else(Refusal::no_schema)?;

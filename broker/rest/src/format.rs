@@ -1,12 +1,11 @@
 //! Converts keys and values between the JSON of requests and the bytes of records.
 
-use std::sync::Arc;
-
 use base64::Engine as _;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use bytes::Bytes;
+use ottla_coordinator_runtime::schemas::ParsedSchema;
 use ottla_schema::framing::{self, SchemaMark};
-use ottla_schema::{Budget, Schema, SchemaType};
+use ottla_schema::{Budget, SchemaType};
 use serde_json::value::RawValue;
 
 use crate::client::Client;
@@ -58,13 +57,33 @@ impl Format {
     }
 }
 
+/// Lends parsed schemas to work that has its turn to compute.
+pub(crate) trait Schemas {
+    /// Parsing is paid from `budget`.
+    fn parsed(&self, mark: SchemaMark, budget: &mut Budget) -> Result<ParsedSchema>;
+}
+
+impl Schemas for Client {
+    fn parsed(&self, mark: SchemaMark, budget: &mut Budget) -> Result<ParsedSchema> {
+        Ok(self.context.schemas.parsed(mark, budget)?)
+    }
+}
+
+/// In tests, every ID names this Avro schema.
+#[cfg(test)]
+impl Schemas for &str {
+    fn parsed(&self, _: SchemaMark, _: &mut Budget) -> Result<ParsedSchema> {
+        Ok(ottla_schema::Schema::parse(SchemaType::Avro, self, &[]).unwrap().into())
+    }
+}
+
 /// Makes the bytes of a key or value.
 #[derive(Clone)]
 pub(crate) enum Encoder {
     Binary,
     Json,
     String,
-    Schema { id: i32, schema: Arc<Schema> },
+    Schema { id: i32, schema_type: SchemaType },
 }
 
 impl Encoder {
@@ -80,7 +99,8 @@ impl Encoder {
 
     /// The encoder of a registered schema, which must be of the format that the client expects.
     pub(crate) async fn of_schema(client: &Client, id: i32, expected: Option<Format>) -> Result<Self> {
-        let encoder = Self::Schema { id, schema: client.context.schemas.parsed(SchemaMark::Id(id)).await? };
+        let encoder =
+            Self::Schema { id, schema_type: client.context.schemas.find(SchemaMark::Id(id)).await? };
         match expected {
             Some(expected) if expected != encoder.format() => {
                 let (found, expected) = (encoder.format().name(), expected.name());
@@ -95,7 +115,7 @@ impl Encoder {
             Self::Binary => Format::Binary,
             Self::Json => Format::Json,
             Self::String => Format::String,
-            Self::Schema { schema, .. } => Format::Schema(schema.schema_type()),
+            Self::Schema { schema_type, .. } => Format::Schema(*schema_type),
         }
     }
 
@@ -103,7 +123,12 @@ impl Encoder {
         if let Self::Schema { id, .. } = self { Some(*id) } else { None }
     }
 
-    pub(crate) fn encode(&self, data: &RawValue, budget: &mut Budget) -> Result<Bytes> {
+    pub(crate) fn encode(
+        &self,
+        data: &RawValue,
+        schemas: &impl Schemas,
+        budget: &mut Budget,
+    ) -> Result<Bytes> {
         let string = || ottla_json::from_str::<String>(data.get()).ok();
         let bytes = match self {
             Self::Binary => string()
@@ -113,7 +138,8 @@ impl Encoder {
             Self::String => string()
                 .ok_or_else(|| Code::INVALID_PAYLOAD.because("the data must be a string"))?
                 .into_bytes(),
-            Self::Schema { id, schema } => {
+            Self::Schema { id, .. } => {
+                let schema = schemas.parsed(SchemaMark::Id(*id), budget)?;
                 let mut bytes = framing::prefix(*id).to_vec();
                 schema.encode(&json::tree(data)?, &mut bytes, budget).map_err(|error| {
                     Code::SCHEMA_MISMATCH.because(format!("the data does not match schema {id}: {error}"))
@@ -132,12 +158,9 @@ mod tests {
     #[test]
     fn each_format_makes_its_bytes() {
         let encode = |encoder: &Encoder, text: &str| {
-            encoder.encode(json::parse(text.as_bytes()).unwrap(), &mut Budget::default())
+            encoder.encode(json::parse(text.as_bytes()).unwrap(), &"\"long\"", &mut Budget::default())
         };
-        let avro = Encoder::Schema {
-            id: 7,
-            schema: Arc::new(Schema::parse(SchemaType::Avro, "\"long\"", &[]).unwrap()),
-        };
+        let avro = Encoder::Schema { id: 7, schema_type: SchemaType::Avro };
         assert_eq!(encode(&Encoder::Binary, "\"aGk\"").unwrap(), "hi");
         assert_eq!(encode(&Encoder::String, "\"hi\"").unwrap(), "hi");
         assert_eq!(encode(&Encoder::Json, "\"hi\"").unwrap(), "\"hi\"");

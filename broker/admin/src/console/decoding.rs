@@ -1,7 +1,6 @@
 //! Shows keys and values that name a schema as JSON. Only the messages of an answer are decoded, not all that were searched.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -87,9 +86,9 @@ fn marks(encoded: &[Vec<Encoded>]) -> Vec<SchemaMark> {
     marks
 }
 
-async fn look_up(context: &BrokerContext, mark: SchemaMark) -> (SchemaMark, Result<Arc<Schema>, String>) {
-    match tokio::time::timeout(LOOKUP_TIME_MAX, context.schemas.parsed(mark)).await {
-        Ok(found) => (mark, found.map_err(|refusal| refusal.message)),
+async fn look_up(context: &BrokerContext, mark: SchemaMark) -> (SchemaMark, Result<(), String>) {
+    match tokio::time::timeout(LOOKUP_TIME_MAX, context.schemas.find(mark)).await {
+        Ok(found) => (mark, found.map(drop).map_err(|refusal| refusal.message)),
         Err(_) => (mark, Err("the schema registry is not responding".to_owned())),
     }
 }
@@ -105,14 +104,17 @@ pub(super) async fn decode(
     let count: usize = encoded.iter().map(Vec::len).sum();
     let Some(steps) = STEPS_MAX.checked_div(count as u64) else { return };
     let lookups = marks(encoded).into_iter().map(|mark| look_up(context, mark));
-    let schemas: HashMap<_, _> = join_all(lookups).await.into_iter().collect();
+    let found: HashMap<_, _> = join_all(lookups).await.into_iter().collect();
     let too_many = Err(format!("these messages have more than {SCHEMAS_MAX} different schemas"));
     let work = || {
+        let mut parsing = Budget::default();
         for (message, fields) in messages.iter_mut().zip(encoded) {
             for one in fields {
-                let schema = schemas.get(&one.mark).unwrap_or(&too_many).as_deref().map_err(String::as_str);
+                let schema = found.get(&one.mark).unwrap_or(&too_many).clone().and_then(|()| {
+                    context.schemas.parsed(one.mark, &mut parsing).map_err(|refusal| refusal.message)
+                });
                 one.show(
-                    schema,
+                    schema.as_deref().map_err(String::as_str),
                     Budget::new(steps.min(FIELD_STEPS_MAX)),
                     shown_bytes,
                     &mut message[one.side],

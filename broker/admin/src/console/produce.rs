@@ -86,11 +86,14 @@ async fn bytes_of(
                 .map_err(|error| invalid(format!("is not valid JSON: {error}")))?;
             let (context, subject) = (console.context()?, format!("{topic}-{side}"));
             let latest = context.schema_version(identity, &subject, None).await?;
-            let schema = context.schemas.parsed(SchemaMark::Id(latest.id)).await?;
+            let mark = SchemaMark::Id(latest.id);
+            context.schemas.find(mark).await?;
             let mut bytes = framing::prefix(latest.id).to_vec();
-            let encoded = console
-                .compute(|| schema.encode(&value, &mut bytes, &mut Budget::new(ENCODE_STEPS_MAX)))
-                .await;
+            let encode = || {
+                let schema = context.schemas.parsed(mark, &mut Budget::default());
+                schema.map(|schema| schema.encode(&value, &mut bytes, &mut Budget::new(ENCODE_STEPS_MAX)))
+            };
+            let encoded = console.compute(encode).await?;
             encoded.map_err(|error| {
                 invalid(format!("does not match version {} of {subject}: {error}", latest.version))
             })?;

@@ -1,31 +1,19 @@
 //! This broker's copy of the registry: all committed records up to an offset.
 
-use std::collections::HashMap;
 use std::fmt::Display;
-use std::sync::Arc;
 
 use ottla_link::Counter;
 use ottla_link::log_limit::{LogLimit, cut};
-use ottla_registry::{Counts, Reason, Refusal, Registry};
+use ottla_registry::{Counts, Registry};
 use ottla_schema::framing::SchemaMark;
-use ottla_schema::{Budget, Schema};
 use ottla_wire::between_brokers::ReadSchemas;
 use ottla_wire::records::{Batch, RecordError};
-use parking_lot::Mutex;
 use uuid::Uuid;
+
+use super::parsed::{Cache, ParsedSchema};
 
 /// Bytes of a compressed batch that are read after decompression. The registry itself compresses nothing.
 const PLAIN_BYTES_MAX: u64 = 32 << 20;
-/// Bytes of the texts of all parsed schemas that are kept. A parsed schema takes about 20 times as much memory as its text.
-const PARSED_BYTES_MAX: usize = 4 << 20;
-/// A short text counts as so many bytes.
-const PARSED_BYTES_MIN: usize = 2 << 10;
-
-#[derive(Default)]
-struct Parsed {
-    by_serial: HashMap<u64, Arc<Schema>>,
-    bytes: usize,
-}
 
 /// See the module.
 #[derive(Default)]
@@ -35,7 +23,8 @@ pub(super) struct LocalCopy {
     pub(super) next: ReadSchemas,
     /// It has reached the end of the log at least once.
     pub(super) is_loaded: bool,
-    parsed: Mutex<Parsed>,
+    /// Its keys only have a meaning in this copy.
+    pub(super) parsed: Cache,
 }
 
 impl LocalCopy {
@@ -88,26 +77,8 @@ impl LocalCopy {
         Ok(())
     }
 
-    pub(super) fn cached(&self, mark: SchemaMark) -> Option<Arc<Schema>> {
-        let serial = self.registry()?.serial(mark).ok()?;
-        self.parsed.lock().by_serial.get(&serial).cloned()
-    }
-
-    /// Parses a schema unless it is cached. This can take long.
-    pub(super) fn parse(&self, mark: SchemaMark, budget: &mut Budget) -> Result<Arc<Schema>, Refusal> {
-        if let Some(schema) = self.cached(mark) {
-            return Ok(schema);
-        }
-        let registry = self.registry().ok_or_else(|| Reason::NoLeader.because("The registry is loading"))?;
-        let (serial, source) = (registry.serial(mark)?, registry.source(mark)?);
-        let schema = Arc::new(source.parse(budget)?);
-        let mut parsed = self.parsed.lock();
-        if parsed.bytes > PARSED_BYTES_MAX {
-            *parsed = Parsed::default();
-        }
-        parsed.bytes += source.bytes().max(PARSED_BYTES_MIN);
-        parsed.by_serial.insert(serial, Arc::clone(&schema));
-        Ok(schema)
+    pub(super) fn cached(&self, mark: SchemaMark) -> Option<ParsedSchema> {
+        self.parsed.get(self.registry()?.serial(mark).ok()?)
     }
 }
 

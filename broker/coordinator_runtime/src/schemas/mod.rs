@@ -5,15 +5,17 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `copy` | this broker's copy of the registry, and parsed schemas |
+//! | `copy` | this broker's copy of the registry |
 //! | `follower` | keeps the copy up to date, and lets requests wait for that |
 //! | `leader` | serves records to other brokers, and makes changes |
+//! | `parsed` | the cache of parsed schemas |
 //! | `topic` | finds the leader, and creates the topic |
 //! | `validation` | checks that produced records name a registered schema |
 
 mod copy;
 mod follower;
 mod leader;
+mod parsed;
 mod topic;
 mod validation;
 
@@ -27,15 +29,16 @@ use ottla_link::control_runtime::aside;
 use ottla_link::{ControllerClient, ImageHandle};
 use ottla_metadata::config::get_i64;
 use ottla_partitions::ReplicaManager;
-use ottla_registry::{Refusal, Registry};
+use ottla_registry::{Reason, Refusal, Registry};
 use ottla_schema::framing::SchemaMark;
-use ottla_schema::{Budget, Schema};
+use ottla_schema::{Budget, SchemaType};
 use tokio::sync::{Mutex, RwLock, RwLockWriteGuard, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use self::copy::LocalCopy;
 use self::follower::Progress;
+pub use self::parsed::ParsedSchema;
 pub use self::validation::{Patience, SchemaInspector};
 use crate::peers::Peers;
 
@@ -126,17 +129,27 @@ impl SchemaService {
         self.copy.write().await
     }
 
-    /// The schema that a record names.
-    pub async fn parsed(&self, mark: SchemaMark) -> Result<Arc<Schema>, Refusal> {
-        if let Some(schema) = self.copy.read().await.cached(mark) {
+    /// The type of the schema that a record names. If this broker does not have the schema, it catches up first.
+    pub async fn find(&self, mark: SchemaMark) -> Result<SchemaType, Refusal> {
+        if let Some(Ok(schema_type)) = self.look(|registry| registry.schema_type(mark)).await {
+            return Ok(schema_type);
+        }
+        tokio::time::timeout(REQUEST_TIMEOUT, self.catch_up()).await.map_err(|_| self.unavailable())?;
+        self.look(|registry| registry.schema_type(mark)).await.ok_or_else(loading)?
+    }
+
+    /// Borrows a schema that [`Self::find`] has found. This blocks the thread and can take long, so call it in a turn to compute. Parsing
+    /// is paid from `budget`.
+    pub fn parsed(&self, mark: SchemaMark, budget: &mut Budget) -> Result<ParsedSchema, Refusal> {
+        let copy = self.copy.blocking_read();
+        if let Some(schema) = copy.cached(mark) {
             return Ok(schema);
         }
-        if self.look(|registry| registry.serial(mark).is_ok()).await != Some(true) {
-            tokio::time::timeout(REQUEST_TIMEOUT, self.catch_up()).await.map_err(|_| self.unavailable())?;
-        }
-        let _turn = self.computations.acquire().await;
-        let copy = self.copy.read().await;
-        aside(|| copy.parse(mark, &mut Budget::default()))
+        let registry = copy.registry().ok_or_else(loading)?;
+        let (serial, source, cache) = (registry.serial(mark)?, registry.source(mark)?, copy.parsed.clone());
+        // Otherwise new records would wait for the parser, and all readers would wait behind them.
+        drop(copy);
+        cache.parse(serial, &source, budget)
     }
 
     /// The registry's metrics.
@@ -182,4 +195,8 @@ impl SchemaService {
         }
         page + "# EOF\n"
     }
+}
+
+fn loading() -> Refusal {
+    Reason::NoLeader.because("The registry is still loading")
 }

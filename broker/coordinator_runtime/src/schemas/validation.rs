@@ -9,7 +9,6 @@ use ottla_wire::records::inspect::{Field, Inspector};
 use uuid::Uuid;
 
 use super::SchemaService;
-use super::copy::LocalCopy;
 
 /// Marks of one batch that are remembered as valid.
 const ACCEPTED_MAX: usize = 16;
@@ -139,19 +138,19 @@ impl Judge<'_> {
         let Some((mark, rest)) = framing::split(&part.beginning) else {
             return Err(format!("the {name} has no schema id, but the topic '{}' requires one", self.topic));
         };
+        let subject = match part.strategy {
+            SubjectStrategy::Topic => Some((format!("{}-{name}", self.topic), rest)),
+            SubjectStrategy::Record => self.record_name(mark, rest),
+            SubjectStrategy::TopicRecord => {
+                self.record_name(mark, rest).map(|(record, rest)| (format!("{}-{record}", self.topic), rest))
+            }
+        };
         let copy = &self.service.copy;
         let copy =
             if self.patience == Patience::None { copy.try_read().ok() } else { Some(copy.blocking_read()) };
-        let Some((copy, registry)) = copy.as_deref().and_then(|copy| Some((copy, copy.registry()?))) else {
+        let Some(registry) = copy.as_deref().and_then(|copy| copy.registry()) else {
             self.is_unsure = true;
             return Err("the schema registry is not available".to_owned());
-        };
-        let subject = match part.strategy {
-            SubjectStrategy::Topic => Some((format!("{}-{name}", self.topic), rest)),
-            SubjectStrategy::Record => self.record_name(copy, mark, rest),
-            SubjectStrategy::TopicRecord => self
-                .record_name(copy, mark, rest)
-                .map(|(record, rest)| (format!("{}-{record}", self.topic), rest)),
         };
         let problem = match subject {
             Some((subject, rest)) if registry.is_registered(mark, &subject) => {
@@ -172,16 +171,11 @@ impl Judge<'_> {
     }
 
     /// The name of the record's type, and the bytes after those that say it.
-    fn record_name<'b>(
-        &mut self,
-        copy: &LocalCopy,
-        mark: SchemaMark,
-        rest: &'b [u8],
-    ) -> Option<(String, &'b [u8])> {
+    fn record_name<'b>(&mut self, mark: SchemaMark, rest: &'b [u8]) -> Option<(String, &'b [u8])> {
         let schema = if self.patience == Patience::None {
-            copy.cached(mark)
+            self.service.copy.try_read().ok()?.cached(mark)
         } else {
-            copy.parse(mark, &mut self.budget).ok()
+            self.service.parsed(mark, &mut self.budget).ok()
         }?;
         let has_indexes = schema.schema_type() == SchemaType::Protobuf;
         let (indexes, rest) = if has_indexes { framing::message_indexes(rest)? } else { (Vec::new(), rest) };

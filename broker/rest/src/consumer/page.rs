@@ -3,13 +3,13 @@
 //! A record that cannot be shown in the client's format is never skipped. Its partition stops in front of it.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::Arc;
 use std::time::Instant;
 
 use base64::Engine as _;
 use bytes::Bytes;
+use ottla_coordinator_runtime::schemas::ParsedSchema;
+use ottla_schema::Budget;
 use ottla_schema::framing::{self, KEY_HEADER, SchemaMark, VALUE_HEADER};
-use ottla_schema::{Budget, Schema};
 use ottla_wire::records::{Aborted, Batches, RecordHeader};
 use serde_json::value::RawValue;
 
@@ -17,7 +17,7 @@ use super::fetch::{Isolation, ReadOptions};
 use super::{Offsets, TopicPartition};
 use crate::client::{Client, Held};
 use crate::error::{Code, RestError, Result};
-use crate::format::{BASE64, Format};
+use crate::format::{BASE64, Format, Schemas};
 use crate::json;
 use crate::limits::{
     ANSWER_BYTES_MAX, BODY_BYTES_MAX, DECODE_STEPS_MAX, HEADERS_MAX, RECORDS_MAX, SCHEMAS_MAX, TURN_MAX,
@@ -68,7 +68,17 @@ struct Used {
     is_full: bool,
 }
 
-type Schemas = HashMap<SchemaMark, Result<Arc<Schema>>>;
+/// The schemas of a page, after we have looked for them.
+struct Searched<'a> {
+    client: &'a Client,
+    missing: HashMap<SchemaMark, RestError>,
+}
+
+impl Schemas for Searched<'_> {
+    fn parsed(&self, mark: SchemaMark, budget: &mut Budget) -> Result<ParsedSchema> {
+        self.missing.get(&mark).map_or_else(|| self.client.parsed(mark, budget), |error| Err(error.clone()))
+    }
+}
 
 impl Page {
     /// Fails if there is only an error to tell. Otherwise, a later read meets the error again.
@@ -100,9 +110,11 @@ impl Page {
         if client.hold(&mut held, used.bytes + used.records * size_of::<Entry>()).is_err() {
             return;
         }
-        let mut schemas = Schemas::new();
+        let mut schemas = Searched { client, missing: HashMap::new() };
         for mark in used.marks {
-            schemas.insert(mark, client.context.schemas.parsed(mark).await.map_err(RestError::from));
+            if let Err(refusal) = client.context.schemas.find(mark).await {
+                schemas.missing.insert(mark, refusal.into());
+            }
         }
         client.compute(|| self.write(runs, options.format, &schemas)).await;
         drop(held);
@@ -127,7 +139,7 @@ impl Page {
         (runs, used)
     }
 
-    fn write(&mut self, runs: Vec<Run>, format: Format, schemas: &Schemas) {
+    fn write(&mut self, runs: Vec<Run>, format: Format, schemas: &impl Schemas) {
         let began = Instant::now();
         'runs: for Run { partition, entries, next } in runs {
             for entry in entries {
@@ -234,7 +246,7 @@ impl Entry {
         &self,
         (topic, index): &TopicPartition,
         format: Format,
-        schemas: &Schemas,
+        schemas: &impl Schemas,
         out: &mut Vec<u8>,
     ) -> Result<()> {
         out.extend_from_slice(b"{\"topic\":");
@@ -257,7 +269,12 @@ impl Entry {
 }
 
 /// Writes nothing if it fails.
-fn write_field(field: Option<&[u8]>, format: Format, schemas: &Schemas, out: &mut Vec<u8>) -> Result<()> {
+fn write_field(
+    field: Option<&[u8]>,
+    format: Format,
+    schemas: &impl Schemas,
+    out: &mut Vec<u8>,
+) -> Result<()> {
     let wrong = |why: &dyn std::fmt::Display| {
         Code::UNREADABLE_RECORD.because(format!(
             "cannot read it as {}; use the binary format, or seek past it: {why}",
@@ -274,10 +291,9 @@ fn write_field(field: Option<&[u8]>, format: Format, schemas: &Schemas, out: &mu
             json::write(json::parse::<&RawValue>(bytes).map_err(|error| wrong(&error))?, out);
         }
         (Some(bytes), Format::Schema(_)) => {
-            let found =
-                framing::split(bytes).and_then(|(mark, payload)| Some((schemas.get(&mark)?, payload)));
-            let (schema, payload) = found.ok_or_else(|| wrong(&"it has no schema ID"))?;
-            let value = schema.clone()?.decode(payload, &mut Budget::new(DECODE_STEPS_MAX));
+            let (mark, payload) = framing::split(bytes).ok_or_else(|| wrong(&"it has no schema ID"))?;
+            let schema = schemas.parsed(mark, &mut Budget::default())?;
+            let value = schema.decode(payload, &mut Budget::new(DECODE_STEPS_MAX));
             json::write(&value.map_err(|error| wrong(&error))?, out);
         }
     }
@@ -327,10 +343,9 @@ mod tests {
     }
 
     fn page(batches: Bytes, offset: i64, options: ReadOptions) -> Page {
-        let schema = Arc::new(Schema::parse(SchemaType::Avro, "\"long\"", &[]).unwrap());
         let mut page = Page::default();
         let (runs, _) = page.unpack(fetched(batches, offset), options);
-        page.write(runs, options.format, &Schemas::from([(SchemaMark::Id(1), Ok(schema))]));
+        page.write(runs, options.format, &"\"long\"");
         page
     }
 

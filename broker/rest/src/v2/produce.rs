@@ -70,7 +70,7 @@ pub(crate) async fn produce(
     let values =
         encoder(client, format, &format!("{name}-value"), request.value_schema_id, request.value_schema)
             .await?;
-    let work = || encode(request.records.0, [keys.as_ref(), values.as_ref()], partition);
+    let work = || encode(client, request.records.0, [keys.as_ref(), values.as_ref()], partition);
     let (records, bytes) = match format {
         Format::Schema(_) => client.compute(work).await?,
         _ => client.compute_linear(call.body.len(), work).await?,
@@ -147,6 +147,7 @@ async fn encoder(
 
 /// The records and their size. The defaults of a schema can make them much larger than their JSON.
 fn encode(
+    client: &Client,
     entries: Vec<Entry>,
     [keys, values]: [Option<&Encoder>; 2],
     partition: Option<i32>,
@@ -154,7 +155,7 @@ fn encode(
     let (mut records, mut bytes, mut budget) = (Vec::with_capacity(entries.len()), 0, Budget::default());
     for (place, entry) in entries.into_iter().enumerate() {
         let mut field = |name, encoder: Option<&Encoder>, data| {
-            let encoded = encoder.zip(data).map(|(encoder, data)| encoder.encode(data, &mut budget));
+            let encoded = encoder.zip(data).map(|(encoder, data)| encoder.encode(data, client, &mut budget));
             encoded.transpose().map_err(|error| error.about(format_args!("records[{place}].{name}")))
         };
         let (key, value) = (field("key", keys, entry.key)?, field("value", values, entry.value)?);

@@ -108,7 +108,7 @@ fn timestamp_ms(json: &RawValue) -> Result<i64> {
 
 async fn encode(client: &Client, encoder: &Encoder, data: Option<Box<RawValue>>) -> Result<Option<Bytes>> {
     let Some(data) = data else { return Ok(None) };
-    let work = || encoder.encode(&data, &mut Budget::default()).map(Some);
+    let work = || encoder.encode(&data, client, &mut Budget::default()).map(Some);
     match encoder {
         Encoder::Schema { .. } => client.compute(work).await,
         _ => client.compute_linear(data.get().len(), work).await,
@@ -209,7 +209,13 @@ impl<'a> Side<'a> {
 
     async fn record_name(&self, field: &Field, format: Option<Format>) -> Result<String> {
         let name = match (field.schema_id, &field.schema, format) {
-            (Some(id), ..) => self.client.context.schemas.parsed(SchemaMark::Id(id)).await?.record_name(&[]),
+            (Some(id), ..) => {
+                let (schemas, mark) = (&self.client.context.schemas, SchemaMark::Id(id));
+                schemas.find(mark).await?;
+                let name =
+                    || schemas.parsed(mark, &mut Budget::default()).map(|schema| schema.record_name(&[]));
+                self.client.compute(name).await?
+            }
             (_, Some(text), Some(Format::Schema(schema_type))) => {
                 let name = self
                     .client
