@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::Extension;
 use axum::body::Bytes;
-use axum::extract::{RawQuery, State};
+use axum::extract::State;
 use ottla_api::handlers::authorization::Operation;
 use ottla_proto::admin as proto;
 use ottla_proto::admin::admin_server::Admin;
@@ -38,11 +38,10 @@ struct NewAcls {
 pub(super) async fn list(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
-    RawQuery(query): RawQuery,
+    parameters: Parameters,
 ) -> Answer {
-    let parameters = Parameters::parse(query.as_deref())?;
     let page = parameters.page()?;
-    let search = parameters.text("search").unwrap_or_default().to_lowercase();
+    let search = parameters.search();
     let request = caller.request(proto::ListAclsRequest { filter: None });
     let mut acls = console.admin.list_acls(request).await?.into_inner().acls;
     let has_text = |acl: &proto::Acl| {
@@ -88,9 +87,8 @@ pub(super) async fn add(
 pub(super) async fn remove(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
-    RawQuery(query): RawQuery,
+    parameters: Parameters,
 ) -> Answer {
-    let parameters = Parameters::parse(query.as_deref())?;
     let given = |name: &str| match parameters.text(name) {
         Some(text) => Ok(Some(text.to_owned())),
         None => Err(ApiError::invalid(format!("\"{name}\" is missing"))),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use axum::Extension;
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::{Path, State};
 use futures_util::future::join_all;
 use ottla_api::context::BrokerContext;
 use ottla_api::handlers::authorization::{Access, Operation, Resource};
@@ -53,13 +53,12 @@ struct Row {
 pub(super) async fn list(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
-    RawQuery(query): RawQuery,
+    parameters: Parameters,
 ) -> Answer {
-    let parameters = Parameters::parse(query.as_deref())?;
     let page = parameters.page()?;
     let mut sort = parameters.word("sort", &["name", "state", "type", "members", "lag"])?;
     let descends = parameters.word("order", &["ascending", "descending"])? == "descending";
-    let search = parameters.text("search").unwrap_or_default().to_lowercase();
+    let search = parameters.search();
     let (state, kind) = (parameters.text("state"), parameters.text("type"));
 
     let context = console.context()?;
@@ -206,9 +205,9 @@ pub(super) async fn describe(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
-    RawQuery(query): RawQuery,
+    parameters: Parameters,
 ) -> Answer {
-    let page = Parameters::parse(query.as_deref())?.page()?;
+    let page = parameters.page()?;
     let access = caller.access(&console);
     check_id(&id)?;
     access.group(Operation::Describe, &id).map_err(ApiError::plain)?;

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use axum::Extension;
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::{Path, State};
 use futures_util::StreamExt;
 use futures_util::stream;
 use ottla_api::context::BrokerContext;
@@ -106,9 +106,9 @@ pub(super) async fn read(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-    RawQuery(query): RawQuery,
+    parameters: Parameters,
 ) -> Answer {
-    let wanted = Wanted::read(&Parameters::parse(query.as_deref())?)?;
+    let wanted = Wanted::read(&parameters)?;
     caller.access(&console).topic(Operation::Read, &name).map_err(ApiError::plain)?;
     let context = console.context()?;
     let count = |bytes| context.quotas.count_bytes(QuotaKind::Fetch, &caller.principal, CLIENT_ID, bytes);

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
 use serde_json::{Value, json};
 
 use super::answer::ApiError;
@@ -29,6 +31,14 @@ pub(super) struct Page {
     pub(super) size: usize,
 }
 
+impl<S: Sync> FromRequestParts<S> for Parameters {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(head: &mut Parts, _: &S) -> Result<Self, ApiError> {
+        Self::parse(head.uri.query())
+    }
+}
+
 impl Parameters {
     /// Parses `name=value&…` and decodes `%` and `+`. A repeated name is refused, because we would have to guess which one counts.
     pub(super) fn parse(query: Option<&str>) -> Result<Self, ApiError> {
@@ -52,6 +62,11 @@ impl Parameters {
     /// A text that is not empty.
     pub(super) fn text(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str).filter(|text| !text.is_empty())
+    }
+
+    /// The text to search for, in lower case; empty if there is none.
+    pub(super) fn search(&self) -> String {
+        self.text("search").unwrap_or_default().to_lowercase()
     }
 
     /// Whether `name` is `true`.

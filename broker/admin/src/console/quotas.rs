@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::Extension;
 use axum::body::Bytes;
-use axum::extract::{RawQuery, State};
+use axum::extract::State;
 use ottla_api::handlers::authorization::Operation;
 use ottla_proto::admin as proto;
 use ottla_proto::admin::admin_server::Admin;
@@ -42,10 +42,9 @@ struct Change {
 pub(super) async fn list(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
-    RawQuery(query): RawQuery,
+    parameters: Parameters,
 ) -> Answer {
-    let parameters = Parameters::parse(query.as_deref())?;
-    let search = parameters.text("search").unwrap_or_default().to_lowercase();
+    let search = parameters.search();
     let all =
         console.admin.list_quotas(caller.request(proto::ListQuotasRequest {})).await?.into_inner().quotas;
     let shown = |quota: proto::Quota| Quota {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::Extension;
 use axum::body::Bytes;
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::{Path, State};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ottla_api::context::BrokerContext;
 use ottla_api::handlers::authorization::{Access, Operation};
@@ -56,11 +56,10 @@ struct Use {
 pub(super) async fn list(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
-    RawQuery(query): RawQuery,
+    parameters: Parameters,
 ) -> Answer {
-    let parameters = Parameters::parse(query.as_deref())?;
     let (page, deleted) = (parameters.page()?, parameters.flag("deleted")?);
-    let search = parameters.text("search").unwrap_or_default().to_lowercase();
+    let search = parameters.search();
     let of_id = parameters
         .number("id", 1, i32::MAX.into())?
         .map(|id| format!("/schemas/ids/{id}"))
@@ -80,9 +79,8 @@ pub(super) async fn describe(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
     Path(subject): Path<String>,
-    RawQuery(query): RawQuery,
+    parameters: Parameters,
 ) -> Answer {
-    let parameters = Parameters::parse(query.as_deref())?;
     let (wanted, against) = (
         parameters.number("version", 1, i32::MAX.into())?,
         parameters.number("against", 0, i32::MAX.into())?,

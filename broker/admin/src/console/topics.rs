@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::Extension;
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::{Path, State};
 use ottla_api::handlers::authorization::Operation;
 use ottla_metadata::config;
 use ottla_metadata::image::{BrokerId, MetadataImage, PartitionImage, TopicImage};
@@ -33,15 +33,14 @@ struct Row<'a> {
 pub(super) async fn list(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
-    RawQuery(query): RawQuery,
+    parameters: Parameters,
 ) -> Answer {
-    let parameters = Parameters::parse(query.as_deref())?;
     let page = parameters.page()?;
     let sort = parameters.word("sort", &["name", "partitions", "replication", "bytes", "trouble"])?;
     let descends = parameters.word("order", &["ascending", "descending"])? == "descending";
     let filter = parameters.word("filter", &["all", "trouble"])?;
     let with_internal = parameters.flag("internal")?;
-    let search = parameters.text("search").unwrap_or_default().to_lowercase();
+    let search = parameters.search();
 
     let image = console.admin.image.current();
     let access = caller.access(&console);
@@ -116,9 +115,8 @@ pub(super) async fn describe(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-    RawQuery(query): RawQuery,
+    parameters: Parameters,
 ) -> Answer {
-    let parameters = Parameters::parse(query.as_deref())?;
     let page = parameters.page()?;
     let filter = parameters.word("filter", &["all", "trouble"])?;
     let access = caller.access(&console);

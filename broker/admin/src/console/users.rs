@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::Extension;
 use axum::body::Bytes;
-use axum::extract::{Path, RawQuery, State};
+use axum::extract::{Path, State};
 use ottla_api::handlers::authorization::Operation;
 use ottla_metadata::credentials::ScramMechanism;
 use ottla_proto::admin as proto;
@@ -37,10 +37,9 @@ struct NewPassword {
 pub(super) async fn list(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
-    RawQuery(query): RawQuery,
+    parameters: Parameters,
 ) -> Answer {
-    let parameters = Parameters::parse(query.as_deref())?;
-    let search = parameters.text("search").unwrap_or_default().to_lowercase();
+    let search = parameters.search();
     let request = caller.request(proto::ListUsersRequest { with_keys: false });
     let mut users = console.admin.list_users(request).await?.into_inner().users;
     users.retain(|user| user.name.to_lowercase().contains(&search));
