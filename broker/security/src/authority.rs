@@ -73,7 +73,7 @@ async fn fetch(url: &str, properties: &ListenerProperties) -> Result<KeySet, Str
     };
     let keys = KeySet::parse(&document)?;
     if keys.is_empty() {
-        return Err("the document has no usable key".to_owned());
+        return Err("the document does not contain a usable key".to_owned());
     }
     Ok(keys)
 }

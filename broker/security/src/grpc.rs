@@ -426,7 +426,7 @@ impl AsyncRead for GrpcStream {
         if self.unnamed.as_mut().is_some_and(|unnamed| unnamed.as_mut().poll(context).is_ready()) {
             return Poll::Ready(Err(io::Error::new(
                 io::ErrorKind::PermissionDenied,
-                "clients must now show a certificate (ssl.client.auth)",
+                "clients must now present a certificate (ssl.client.auth)",
             )));
         }
         Pin::new(&mut *self.inner).poll_read(context, buffer)

@@ -18,7 +18,7 @@ fn port_of(port: &Port, node_runs: bool) -> Finding {
     match &port.refused {
         None => Finding::ok(check, "free"),
         Some(_) if node_runs && port.is_optional => {
-            Finding::ok(check, "in use; if another process has it, the node's log says so")
+            Finding::ok(check, "in use; the node's log says whether another process is using it")
         }
         Some(_) if node_runs => Finding::ok(check, "used by the node running here"),
         Some(reason) => {

@@ -334,7 +334,7 @@ impl Batch {
             Some(command) => match decide(situation(&image, options), command) {
                 Err(refusal) => failed(refusal.to_failure()),
                 Ok(decision) if encoded_len(&decision.records) > COMMAND_BYTES_MAX => {
-                    let text = "the request changes too much at once: divide it";
+                    let text = "the request changes too much at once: split it";
                     failed(failure(ErrorCode::PolicyViolation, text))
                 }
                 Ok(mut decision) => {

@@ -162,7 +162,7 @@ impl AdminService {
         Err(status(
             Code::ResourceExhausted,
             ErrorCode::ThrottlingQuotaExceeded,
-            "you have changed more than your quota controller_mutation_rate allows",
+            "you have exceeded your controller_mutation_rate quota",
             &format!("try again in {wait_seconds} s"),
         ))
     }

@@ -55,7 +55,7 @@ const ADMIN_CLIENT: &str = "__admin_client";
 /// like large ones.
 const CHECKED_QUICKLY_BYTES_MAX: u64 = 8 << 20;
 /// Why a client has to send large batches again.
-const TOO_MUCH_WAITS: &str = "too many large batches of this client wait to be checked";
+const TOO_MUCH_WAITS: &str = "too many large batches from this client are waiting to be checked";
 const NO_REGISTRY: &str = "cannot check the schema ids: the schema registry is not available";
 
 /// A partition that has not acknowledged its records yet.

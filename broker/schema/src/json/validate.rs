@@ -66,7 +66,7 @@ impl Validator<'_> {
     fn shape(&mut self, shape: &Shape, value: &Value) -> Outcome {
         match shape {
             Shape::Anything => Ok(()),
-            Shape::Nothing => Err(SchemaError::Mismatch("the schema allows no value here".into())),
+            Shape::Nothing => Err(SchemaError::Mismatch("the schema does not allow a value here".into())),
             Shape::Typed { rules, is_type_required } => match (rules, value) {
                 (TypeRules::Null, Value::Null) | (TypeRules::Boolean, Value::Bool(_)) => Ok(()),
                 (TypeRules::Number(rules), Value::Number(given)) => number(rules, given.into()),

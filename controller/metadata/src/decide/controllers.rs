@@ -49,7 +49,7 @@ pub(super) fn unregister(
 ) -> Result<Vec<MetadataRecord>, Refusal> {
     let id = command.node_id;
     if id == command.leader_id {
-        let text = format!("controller {id} leads the quorum, and cannot be unregistered");
+        let text = format!("controller {id} leads the quorum and cannot be unregistered");
         return Err(Refusal::new(ErrorCode::InvalidRequest, text));
     }
     if situation.image.feature_level(METADATA_VERSION) < UNREGISTER_CONTROLLER_METADATA_VERSION {
