@@ -2,6 +2,7 @@
 //! pass in times and new ids. All state comes from the records of a log, so that another broker can take over.
 //!
 //! * [`partitioner`]: finds the partition that stores a group or a transactional id.
+//! * [`Question`]: ties each command to the type of its reply.
 //! * [`group`]: one partition of `__consumer_offsets`: classic groups (KIP-62, KIP-345, KIP-394, KIP-814) and committed offsets, including those of
 //!   transactions (KIP-98, KIP-447). It also contains the other group types:
 //! * [`consumer_group`] (KIP-848), [`streams_group`] (KIP-1071) and [`share_group`] (KIP-932).
@@ -14,8 +15,11 @@ pub mod consumer_group;
 pub mod group;
 mod memory;
 pub mod partitioner;
+mod question;
 pub mod share_group;
 pub mod share_partition;
 pub mod share_state;
 pub mod streams_group;
 pub mod transaction;
+
+pub use question::Question;

@@ -488,6 +488,11 @@ impl<C: Coordinator> Shard<C> {
     }
 }
 
+/// Waits for the reply to a request that [`Shard::request`] has begun or refused.
+pub async fn reply_of<R>(begun: Result<oneshot::Receiver<R>, ErrorCode>) -> Result<R, ErrorCode> {
+    begun?.await.map_err(|_| ErrorCode::NotCoordinator)
+}
+
 async fn sleep_until(time: Option<Instant>) {
     match time {
         Some(time) => tokio::time::sleep_until(time).await,

@@ -17,6 +17,7 @@ use tonic::transport::Channel;
 
 use super::channel::{MESSAGE_BYTES_MAX, connect};
 use crate::log_limit::LogLimit;
+use crate::{Decided, Question, SubmitError};
 
 /// Kafka's NOT_CONTROLLER.
 const NOT_CONTROLLER: i32 = 41;
@@ -68,6 +69,9 @@ struct State {
 }
 
 impl ControllerClient {
+    /// How long a broker tries a command of its own, for which no client has set a timeout.
+    pub const PATIENCE: Duration = Duration::from_secs(30);
+
     /// `voters` are the controllers' gRPC endpoints, `host:port`; at least one.
     pub fn new(voters: Vec<String>) -> Self {
         Self::dialled(voters, Dial::default())
@@ -85,13 +89,17 @@ impl ControllerClient {
     }
 
     /// Decides and commits one command on the leader. Commands that are not idempotent by themselves carry an id, so
-    /// that a retry after a lost answer does nothing twice.
-    pub async fn submit(&self, command: proto::command::Command) -> Result<proto::CommandReply, LinkError> {
-        self.submit_within(command, Duration::from_secs(30)).await
+    /// that a retry after a lost answer does nothing twice. It gives up after `patience`.
+    pub async fn submit<R>(
+        &self,
+        question: impl Into<Question<R>>,
+        patience: Duration,
+    ) -> Result<Decided<R>, SubmitError> {
+        let (command, read) = question.into().split();
+        read(self.send(command, patience).await?)
     }
 
-    /// As [`Self::submit`], giving up after `patience`.
-    pub async fn submit_within(
+    async fn send(
         &self,
         command: proto::command::Command,
         patience: Duration,

@@ -4,6 +4,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `client`, `channel` | finds the active controller and sends commands to it |
+//! | `question` | the type of the reply to each command |
 //! | `session` | heartbeats: keeps the lease and reports what the broker wants |
 //! | `grant`, `steady_time` | whether the lease allows the broker to lead, and the clocks |
 //! | `follower`, `image` | applies the committed metadata |
@@ -25,6 +26,7 @@ mod image;
 pub mod log_limit;
 mod measures;
 pub mod producer_ids;
+mod question;
 mod session;
 mod status;
 mod steady_time;
@@ -36,5 +38,6 @@ pub use follower::follow_metadata;
 pub use grant::{Clock, Grant};
 pub use image::ImageHandle;
 pub use measures::{Counter, Times};
+pub use question::{Decided, Question, SubmitError};
 pub use session::{SessionEnd, SessionOptions, SessionSignals, run_session};
 pub use status::NodeStatus;

@@ -9,7 +9,7 @@ use ottla_proto::controller as proto;
 use parking_lot::Mutex;
 use tokio::sync::Mutex as AsyncMutex;
 
-use crate::{ControllerClient, LinkError};
+use crate::{ControllerClient, SubmitError};
 
 /// The number in the block takes these lower bits of an id and makes it unique. The bits above them are random. A cluster that was
 /// adopted from Kafka can begin at 2^40.
@@ -19,17 +19,6 @@ const NUMBER_BITS: u32 = 41;
 fn id_of(number: i64, random: u64) -> i64 {
     let free_bits = i64::try_from(random >> (NUMBER_BITS + 1)).unwrap_or(0);
     if number >> NUMBER_BITS == 0 { number | (free_bits << NUMBER_BITS) } else { number }
-}
-
-/// Why no producer id could be had.
-#[derive(Debug, thiserror::Error)]
-pub enum ProducerIdError {
-    /// The controller did not answer.
-    #[error(transparent)]
-    Link(#[from] LinkError),
-    /// The controller refused; Kafka's code.
-    #[error("the controller refused to allocate producer ids: {1}")]
-    Refused(i32, String),
 }
 
 /// The ids of the current block that are not used yet.
@@ -64,7 +53,7 @@ impl ProducerIds {
     }
 
     /// A producer id that nobody has had. `broker_epoch` is this broker's current one.
-    pub async fn next(&self, broker_epoch: i64) -> Result<i64, ProducerIdError> {
+    pub async fn next(&self, broker_epoch: i64) -> Result<i64, SubmitError> {
         loop {
             if let Some(id) = self.take() {
                 return Ok(id);
@@ -74,14 +63,9 @@ impl ProducerIds {
                 return Ok(id);
             }
             let command = proto::AllocateProducerIds { broker_id: self.broker_id, broker_epoch };
-            let reply = self.controller.submit(proto::command::Command::AllocateProducerIds(command)).await?;
-            if let Some(failure) = reply.failure.filter(|failure| failure.error_code != 0) {
-                return Err(ProducerIdError::Refused(failure.error_code, failure.message));
-            }
-            if let Some(proto::command_reply::Reply::AllocateProducerIds(new)) = reply.reply {
-                let end = new.first_producer_id + i64::from(new.count);
-                *self.block.lock() = Block { next: new.first_producer_id, end };
-            }
+            let new = self.controller.submit(command, ControllerClient::PATIENCE).await?.reply;
+            let end = new.first_producer_id + i64::from(new.count);
+            *self.block.lock() = Block { next: new.first_producer_id, end };
         }
     }
 

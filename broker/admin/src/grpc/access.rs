@@ -12,8 +12,6 @@ use ottla_metadata::decide::{acl_filter, describe_client_quotas, describe_scram_
 use ottla_metadata::quotas;
 use ottla_proto::admin as proto;
 use ottla_proto::controller;
-use ottla_proto::controller::command::Command;
-use ottla_proto::controller::command_reply::Reply;
 use ottla_proto::metadata as records;
 use ottla_proto::transport::Gate;
 use ottla_security::{GrpcCaller, NodeLogin, Principal};
@@ -98,10 +96,6 @@ fn outcome(error_code: i32, message: &str) -> Result<(), Status> {
     Err(status(grpc_code(code), code, message, ""))
 }
 
-fn wrong_reply() -> Status {
-    Status::internal("unexpected response from the controller")
-}
-
 impl AdminService {
     /// Who calls, as the connection or the console says. Without that a request is refused: an identity that is made up here could pass
     /// by a rule that denies something to an address.
@@ -183,12 +177,8 @@ impl AdminService {
                 &mistake.hint,
             ));
         }
-        match self.submit(by, Command::CreateAcls(controller::CreateAcls { acls })).await? {
-            Reply::CreateAcls(reply) => {
-                reply.acls.iter().try_for_each(|created| outcome(created.error_code, &created.message))
-            }
-            _ => Err(wrong_reply()),
-        }
+        let reply = self.submit(by, controller::CreateAcls { acls }).await?;
+        reply.acls.iter().try_for_each(|created| outcome(created.error_code, &created.message))
     }
 
     pub(super) async fn remove_acls(
@@ -202,17 +192,13 @@ impl AdminService {
             return Err(too_much("the filter would remove all ACLs", hint));
         }
         let filters = vec![wire_filter(filter)?];
-        match self.submit(by, Command::DeleteAcls(controller::DeleteAcls { filters })).await? {
-            Reply::DeleteAcls(reply) => {
-                let mut gone = Vec::new();
-                for found in reply.filters {
-                    outcome(found.error_code, &found.message)?;
-                    gone.extend(found.acls.iter().filter_map(Acl::from_record).map(|acl| shown(&acl)));
-                }
-                Ok(gone)
-            }
-            _ => Err(wrong_reply()),
+        let reply = self.submit(by, controller::DeleteAcls { filters }).await?;
+        let mut gone = Vec::new();
+        for found in reply.filters {
+            outcome(found.error_code, &found.message)?;
+            gone.extend(found.acls.iter().filter_map(Acl::from_record).map(|acl| shown(&acl)));
         }
+        Ok(gone)
     }
 
     pub(super) fn users(&self, with_keys: bool) -> Vec<proto::User> {
@@ -264,12 +250,8 @@ impl AdminService {
             deletions: request.remove.iter().map(deletion).collect::<Result<_, Status>>()?,
             upsertions: request.set.into_iter().map(upsertion).collect::<Result<_, Status>>()?,
         };
-        match self.submit(by, Command::AlterScramCredentials(command)).await? {
-            Reply::AlterScramCredentials(reply) => {
-                reply.users.iter().try_for_each(|altered| outcome(altered.error_code, &altered.message))
-            }
-            _ => Err(wrong_reply()),
-        }
+        let reply = self.submit(by, command).await?;
+        reply.users.iter().try_for_each(|altered| outcome(altered.error_code, &altered.message))
     }
 
     pub(super) fn quotas(&self) -> Result<Vec<proto::Quota>, Status> {
@@ -317,12 +299,8 @@ impl AdminService {
         };
         let command =
             controller::AlterClientQuotas { validate_only: request.validate_only, entries: vec![entry] };
-        match self.submit(by, Command::AlterClientQuotas(command)).await? {
-            Reply::AlterClientQuotas(reply) => {
-                reply.entries.iter().try_for_each(|altered| outcome(altered.error_code, &altered.message))
-            }
-            _ => Err(wrong_reply()),
-        }
+        let reply = self.submit(by, command).await?;
+        reply.entries.iter().try_for_each(|altered| outcome(altered.error_code, &altered.message))
     }
 
     /// To see what is not for everybody.

@@ -187,10 +187,7 @@ impl AdminService {
             replace_all: false,
             resources: vec![alteration],
         };
-        let reply = self.submit(by, controller::command::Command::AlterConfigs(command)).await?;
-        let controller::command_reply::Reply::AlterConfigs(reply) = reply else {
-            return Err(Status::internal("unexpected response from the controller"));
-        };
+        let reply = self.submit(by, command).await?;
         match reply.resources.into_iter().find(|resource| resource.error_code != 0) {
             Some(refused) => {
                 let code = i16::try_from(refused.error_code)

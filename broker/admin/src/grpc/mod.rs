@@ -26,7 +26,7 @@ use ottla_api::handlers::authorization::Operation;
 use ottla_api::metrics::TrafficHistory;
 use ottla_api::own_configs::OwnConfigs;
 use ottla_api::quotas::{Quotas, changes};
-use ottla_link::{ControllerClient, ImageHandle, LinkError};
+use ottla_link::{ControllerClient, ImageHandle, LinkError, Question, SubmitError};
 use ottla_metadata::acl::AuthorizerOptions;
 use ottla_metadata::config::get_i32;
 use ottla_partitions::ReplicaManager;
@@ -177,25 +177,22 @@ impl AdminService {
     }
 
     /// Has a command carried out and waits until this node sees it. What it changed gets a line in the audit log.
-    async fn submit(
-        &self,
-        by: &Principal,
-        command: controller::command::Command,
-    ) -> Result<controller::command_reply::Reply, Status> {
+    async fn submit<R>(&self, by: &Principal, question: impl Into<Question<R>>) -> Result<R, Status> {
+        let question = question.into();
         self.check_change(by).await?;
-        self.hold_to_quota(by, &command)?;
-        let (deed, what) = audit::deed(&command);
-        let reply = self.controller.submit_within(command, PATIENCE).await.map_err(unavailable)?;
-        if let Some(failure) = reply.failure.filter(|failure| failure.error_code != 0) {
-            return Err(refused(&failure));
-        }
-        if !reply.unchanged {
+        self.hold_to_quota(by, question.command())?;
+        let (deed, what) = audit::deed(question.command());
+        let decided = self.controller.submit(question, PATIENCE).await.map_err(|error| match error {
+            SubmitError::Link(error) => unavailable(error),
+            SubmitError::Refused(code, message) => status(grpc_code(code), code, &message, ""),
+        })?;
+        if !decided.unchanged {
             tracing::info!(target: "ottla::audit", %by, plane = "admin", what, "{deed}");
         }
-        if reply.index > 0 {
-            self.image.wait_for(reply.index, PATIENCE).await;
+        if decided.index > 0 {
+            self.image.wait_for(decided.index, PATIENCE).await;
         }
-        reply.reply.ok_or_else(|| Status::internal("the controller did not respond"))
+        Ok(decided.reply)
     }
 }
 

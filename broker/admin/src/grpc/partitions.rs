@@ -13,10 +13,6 @@ use super::{AdminService, given, grpc_code, status, too_much};
 const UPGRADE: i32 = 1;
 const SAFE_DOWNGRADE: i32 = 2;
 
-fn misunderstood() -> Status {
-    Status::internal("unexpected response from the controller")
-}
-
 fn code_of(code: i32) -> ErrorCode {
     i16::try_from(code).map_or(ErrorCode::UnknownServerError, ErrorCode::from_code)
 }
@@ -48,10 +44,8 @@ impl AdminService {
             allow_replication_factor_change: true,
             partitions: partitions.collect(),
         };
-        match self.submit(by, controller::command::Command::AlterReassignments(command)).await? {
-            controller::command_reply::Reply::AlterReassignments(reply) => Ok(results(reply.partitions)),
-            _ => Err(misunderstood()),
-        }
+        let reply = self.submit(by, command).await?;
+        Ok(results(reply.partitions))
     }
 
     pub(super) async fn elect(
@@ -68,10 +62,8 @@ impl AdminService {
             .into_iter()
             .map(|asked| controller::TopicPartition { topic: asked.topic, partition: asked.partition });
         let command = controller::ElectLeaders { unclean: request.unclean, partitions: partitions.collect() };
-        match self.submit(by, controller::command::Command::ElectLeaders(command)).await? {
-            controller::command_reply::Reply::ElectLeaders(reply) => Ok(results(reply.partitions)),
-            _ => Err(misunderstood()),
-        }
+        let reply = self.submit(by, command).await?;
+        Ok(results(reply.partitions))
     }
 
     pub(super) fn features(&self) -> proto::DescribeFeaturesReply {
@@ -99,10 +91,7 @@ impl AdminService {
             }],
             ..controller::UpdateFeatures::default()
         };
-        let reply = self.submit(by, controller::command::Command::UpdateFeatures(command)).await?;
-        let controller::command_reply::Reply::UpdateFeatures(reply) = reply else {
-            return Err(misunderstood());
-        };
+        let reply = self.submit(by, command).await?;
         match reply.features.into_iter().find(|feature| feature.error_code != 0) {
             None => Ok(proto::UpdateFeatureReply {}),
             Some(failed) => {
@@ -119,7 +108,7 @@ impl AdminService {
         broker_id: i32,
     ) -> Result<proto::UnregisterBrokerReply, Status> {
         let command = controller::UnregisterBroker { broker_id };
-        self.submit(by, controller::command::Command::UnregisterBroker(command)).await?;
+        self.submit(by, command).await?;
         Ok(proto::UnregisterBrokerReply {})
     }
 }

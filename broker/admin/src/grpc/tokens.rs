@@ -10,8 +10,6 @@ use ottla_metadata::credentials::{DelegationToken, Principal as Owner};
 use ottla_metadata::decide::describe_delegation_tokens;
 use ottla_proto::admin as proto;
 use ottla_proto::controller;
-use ottla_proto::controller::command::Command;
-use ottla_proto::controller::command_reply::Reply;
 use ottla_security::{Principal, TokenSecret};
 use ottla_wire::error_code::ErrorCode;
 use tonic::{Code, Request, Status};
@@ -65,17 +63,6 @@ impl AdminService {
         Ok((owner(&caller), secret))
     }
 
-    async fn submit_token(
-        &self,
-        by: &Principal,
-        command: Command,
-    ) -> Result<controller::DelegationTokenReply, Status> {
-        match self.submit(by, command).await? {
-            Reply::DelegationToken(reply) => Ok(reply),
-            _ => Err(Status::internal("unexpected response from the controller")),
-        }
-    }
-
     pub(super) async fn make_token(
         &self,
         request: Request<proto::CreateTokenRequest>,
@@ -98,7 +85,7 @@ impl AdminService {
             lifetime_ms: request.lifetime_ms,
             now_ms: BrokerContext::now_ms(),
         };
-        let reply = self.submit_token(&by, Command::CreateDelegationToken(command)).await?;
+        let reply = self.submit(&by, command).await?;
         Ok(proto::Token {
             hmac: secret.hmac(&id),
             id,
@@ -138,17 +125,16 @@ impl AdminService {
         let request = request.into_inner();
         let token_id = secret.find(&request.hmac, &self.image.current()).unwrap_or_default();
         let (requester, now_ms) = (Some(caller.to_proto()), BrokerContext::now_ms());
-        let command = if request.expire {
+        let reply = if request.expire {
             let expiry_period_ms = request.period_ms;
             let expire = controller::ExpireDelegationToken { token_id, requester, expiry_period_ms, now_ms };
-            Command::ExpireDelegationToken(expire)
+            self.submit(&by, expire).await?
         } else {
             // One that was forgotten does not end the token now.
             let renew_period_ms = if request.period_ms > 0 { request.period_ms } else { -1 };
             let renew = controller::RenewDelegationToken { token_id, requester, renew_period_ms, now_ms };
-            Command::RenewDelegationToken(renew)
+            self.submit(&by, renew).await?
         };
-        let reply = self.submit_token(&by, command).await?;
         Ok(proto::ChangeTokenReply { expiry_ms: reply.expiry_ms })
     }
 }

@@ -125,12 +125,8 @@ impl AdminService {
             })
             .collect();
         let command = controller::CreateTopics { validate_only: request.validate_only, topics };
-        match self.submit(by, controller::command::Command::CreateTopics(command)).await? {
-            controller::command_reply::Reply::CreateTopics(reply) => {
-                Ok(proto::CreateTopicsReply { topics: reply.topics.into_iter().map(created).collect() })
-            }
-            _ => Err(Status::internal("unexpected response from the controller")),
-        }
+        let reply = self.submit(by, command).await?;
+        Ok(proto::CreateTopicsReply { topics: reply.topics.into_iter().map(created).collect() })
     }
 
     pub(super) async fn delete(
@@ -143,16 +139,14 @@ impl AdminService {
             .map(|name| controller::TopicName { name, topic_id: bytes::Bytes::new() })
             .collect();
         let command = controller::DeleteTopics { topics };
-        match self.submit(by, controller::command::Command::DeleteTopics(command)).await? {
-            controller::command_reply::Reply::DeleteTopics(reply) => Ok(proto::DeleteTopicsReply {
-                topics: reply
-                    .topics
-                    .into_iter()
-                    .map(|topic| result(topic.name, &topic.topic_id, topic.error_code, topic.message))
-                    .collect(),
-            }),
-            _ => Err(Status::internal("unexpected response from the controller")),
-        }
+        let reply = self.submit(by, command).await?;
+        Ok(proto::DeleteTopicsReply {
+            topics: reply
+                .topics
+                .into_iter()
+                .map(|topic| result(topic.name, &topic.topic_id, topic.error_code, topic.message))
+                .collect(),
+        })
     }
 
     pub(super) async fn add_partitions(
@@ -168,12 +162,8 @@ impl AdminService {
         };
         let command =
             controller::CreatePartitions { validate_only: request.validate_only, topics: vec![topic] };
-        match self.submit(by, controller::command::Command::CreatePartitions(command)).await? {
-            controller::command_reply::Reply::CreatePartitions(reply) => {
-                Ok(proto::CreatePartitionsReply { topic: reply.topics.into_iter().next().map(created) })
-            }
-            _ => Err(Status::internal("unexpected response from the controller")),
-        }
+        let reply = self.submit(by, command).await?;
+        Ok(proto::CreatePartitionsReply { topic: reply.topics.into_iter().next().map(created) })
     }
 }
 

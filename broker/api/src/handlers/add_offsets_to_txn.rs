@@ -6,11 +6,10 @@ use std::sync::Arc;
 use ottla_coordinator::group::TopicPartition;
 use ottla_coordinator::partitioner::partition_for;
 use ottla_coordinator::transaction::{
-    AddPartitions, Command, PRODUCER_FENCED_SINCE_ADD_OFFSETS, Reply, TransactionVersion, for_request_version,
+    AddPartitions, PRODUCER_FENCED_SINCE_ADD_OFFSETS, TransactionVersion, for_request_version,
 };
 use ottla_metadata::config::get_i32;
 use ottla_metadata::internal_topics::CONSUMER_OFFSETS;
-use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
 use super::authorization::Operation;
@@ -37,18 +36,15 @@ pub(super) fn handle(
         partition_for(&request.group_id, count)
     });
     call.exclusive(async move {
-        let command = Command::AddPartitions(AddPartitions {
+        let command = AddPartitions {
             transactional_id: request.transactional_id,
             producer_id: request.producer_id,
             producer_epoch: request.producer_epoch,
             client_version: TransactionVersion::V0,
             partitions: vec![TopicPartition { topic: CONSUMER_OFFSETS.into(), partition }],
             wait_ms_max: 0,
-        });
-        let error = match context.transactions.submit(command).await {
-            Reply::AddPartitions(error) => error,
-            _ => ErrorCode::UnknownServerError,
         };
+        let error = context.transactions.submit(command).await;
         let error = for_request_version(error, version, PRODUCER_FENCED_SINCE_ADD_OFFSETS);
         AddOffsetsToTxnResponse { error_code: error.code(), ..Default::default() }
     })

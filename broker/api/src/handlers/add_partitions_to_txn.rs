@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use ottla_coordinator::group::TopicPartition;
 use ottla_coordinator::transaction::{
-    AddPartitions, Command, PRODUCER_FENCED_SINCE_ADD_PARTITIONS, Reply, TransactionVersion,
-    for_request_version,
+    AddPartitions, PRODUCER_FENCED_SINCE_ADD_PARTITIONS, TransactionVersion, for_request_version,
 };
 use ottla_coordinator_runtime::transactions::verification::ADDITION_WAIT_MS_MAX;
 use ottla_metadata::image::MetadataImage;
@@ -168,18 +167,15 @@ async fn carry_out(context: &BrokerContext, version: i16, asked: &Asked) -> Vec<
         return verified.unwrap_or_else(|error| vec![for_client(error); count]);
     }
     let is_version_2 = version >= VERSION_2_FROM;
-    let command = Command::AddPartitions(AddPartitions {
+    let command = AddPartitions {
         transactional_id: asked.transactional_id.clone(),
         producer_id,
         producer_epoch,
         client_version: if is_version_2 { TransactionVersion::V2 } else { TransactionVersion::V0 },
         partitions,
         wait_ms_max: if is_version_2 { ADDITION_WAIT_MS_MAX } else { 0 },
-    });
-    let error = match context.transactions.submit(command).await {
-        Reply::AddPartitions(error) => error,
-        _ => ErrorCode::UnknownServerError,
     };
+    let error = context.transactions.submit(command).await;
     vec![for_client(error); count]
 }
 

@@ -11,7 +11,7 @@ use ottla_wire::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
 use ottla_wire::text::Text;
 
 use super::authorization::{Operation, REFUSED};
-use super::forward::{REQUEST_TIMEOUT, WRONG_REPLY, code_of, message_of, submit};
+use super::forward::{REQUEST_TIMEOUT, code_of, message_of, submit};
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
 
@@ -47,8 +47,8 @@ async fn alter(
         validate_only: request.validate_only,
         entries: request.entries.iter().map(alteration).collect(),
     };
-    match submit(context, proto::command::Command::AlterClientQuotas(command), REQUEST_TIMEOUT).await {
-        Ok(proto::command_reply::Reply::AlterClientQuotas(reply)) => {
+    match submit(context, command, REQUEST_TIMEOUT).await {
+        Ok(reply) => {
             let entry = |(asked, altered): (&Asked, proto::AlteredQuota)| {
                 if altered.error_code == 0 && !altered.unchanged && !request.validate_only {
                     tracing::info!(target: "ottla::audit", by = %call.principal, change = ?asked, "quota changed");
@@ -60,7 +60,6 @@ async fn alter(
                 ..Default::default()
             }
         }
-        Ok(_) => refuse_all(&request, ErrorCode::UnknownServerError, WRONG_REPLY),
         Err((code, message)) => refuse_all(&request, code, &message),
     }
 }

@@ -9,7 +9,7 @@ use ottla_wire::messages::{AlterPartitionReassignmentsRequest, AlterPartitionRea
 use ottla_wire::text::Text;
 
 use super::authorization::{Operation, REFUSED};
-use super::forward::{check_flat, message_of, misunderstood, number_of, patience, submit};
+use super::forward::{check_flat, message_of, number_of, patience, submit};
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
 
@@ -63,12 +63,7 @@ async fn alter(
             })
             .collect(),
     };
-    let command = proto::command::Command::AlterReassignments(command);
-    let outcome = match submit(context, command, patience(request.timeout_ms)).await {
-        Ok(proto::command_reply::Reply::AlterReassignments(reply)) => Ok(reply.partitions),
-        Ok(_) => Err(misunderstood()),
-        Err(refusal) => Err(refusal),
-    };
+    let outcome = submit(context, command, patience(request.timeout_ms)).await.map(|reply| reply.partitions);
     match outcome {
         Ok(outcomes) => response.responses = answers(outcomes),
         Err((code, message)) => refuse(&mut response, code, &message),

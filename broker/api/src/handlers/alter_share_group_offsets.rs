@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use ottla_coordinator::consumer_group::{Partitions, Refusal};
-use ottla_coordinator::group::{Command, Reply};
 use ottla_coordinator::share_group::{ShareStateChange, ShareStateCommand};
 use ottla_coordinator::share_state::{Command as StateCommand, ShareKey};
 use ottla_wire::error_code::ErrorCode;
@@ -131,10 +130,9 @@ pub(super) async fn change(
     change: ShareStateChange,
 ) -> Result<(), Refusal> {
     let command = ShareStateCommand { group_id: group_id.clone(), must_be_empty: true, change };
-    match context.groups.submit(Command::ShareState(Box::new(command))).await {
-        Reply::ShareState(ErrorCode::None) => Ok(()),
-        Reply::ShareState(code) => Err(Refusal::from_code(code)),
-        _ => Err(Refusal::from_code(ErrorCode::UnknownServerError)),
+    match context.groups.submit(command).await {
+        ErrorCode::None => Ok(()),
+        code => Err(Refusal::from_code(code)),
     }
 }
 

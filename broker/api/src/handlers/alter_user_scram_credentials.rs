@@ -14,7 +14,7 @@ use ottla_wire::messages::{AlterUserScramCredentialsRequest, AlterUserScramCrede
 use ottla_wire::text::Text;
 
 use super::authorization::{Operation, REFUSED};
-use super::forward::{REQUEST_TIMEOUT, WRONG_REPLY, code_of, message_of, submit};
+use super::forward::{REQUEST_TIMEOUT, code_of, message_of, submit};
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
 
@@ -64,8 +64,8 @@ async fn alter(
         deletions: request.deletions.iter().map(removal).collect(),
         upsertions: request.upsertions.into_iter().map(upsertion).collect(),
     };
-    match submit(context, proto::command::Command::AlterScramCredentials(command), REQUEST_TIMEOUT).await {
-        Ok(proto::command_reply::Reply::AlterScramCredentials(reply)) => {
+    match submit(context, command, REQUEST_TIMEOUT).await {
+        Ok(reply) => {
             let altered = |altered: proto::AlteredScramUser| {
                 if altered.error_code == 0 && !altered.unchanged {
                     tracing::info!(target: "ottla::audit", by = %call.principal, user = altered.user, "SCRAM credentials changed");
@@ -81,7 +81,6 @@ async fn alter(
                 ..Default::default()
             }
         }
-        Ok(_) => refuse_all(&users, ErrorCode::UnknownServerError, WRONG_REPLY),
         Err((code, message)) => refuse_all(&users, code, &message),
     }
 }

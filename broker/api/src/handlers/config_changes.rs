@@ -16,7 +16,7 @@ use ottla_wire::messages::Message;
 use ottla_wire::text::Text;
 
 use super::authorization::{Access, Operation, Permitted, REFUSED};
-use super::forward::{code_of, misunderstood, submit};
+use super::forward::{code_of, submit};
 use super::{Answer, Call, Dispatcher};
 use crate::context::BrokerContext;
 use crate::loggers;
@@ -207,12 +207,7 @@ async fn alter(
         replace_all: mode.replace_all,
         resources: admitted.iter().filter_map(|at| alterations.get(*at)).map(to_command).collect(),
     };
-    let command = proto::command::Command::AlterConfigs(command);
-    let altered = match submit(context, command, PATIENCE).await {
-        Ok(proto::command_reply::Reply::AlterConfigs(reply)) => Ok(reply.resources),
-        Ok(_) => Err(misunderstood()),
-        Err(refusal) => Err(refusal),
-    };
+    let altered = submit(context, command, PATIENCE).await.map(|reply| reply.resources);
     match altered {
         // The controller answers in the order asked.
         Ok(altered) => {

@@ -5,10 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use ottla_coordinator::consumer_group::{ConsumerHeartbeat, ConsumerHeartbeatReply, PatternMatches};
-use ottla_coordinator::group::{Command, Reply};
 use ottla_metadata::features::GROUP_VERSION;
 use ottla_wire::error_code::ErrorCode;
-use ottla_wire::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+use ottla_wire::messages::ConsumerGroupHeartbeatRequest;
 
 use super::authorization::Operation;
 use super::groups::client_of;
@@ -37,8 +36,8 @@ pub(super) fn handle(
     let uuid = uuid::Uuid::new_v4();
     let heartbeat = ConsumerHeartbeat::from_request(request, call.version, client_of(&call), uuid);
     if context.groups.patterns_to_match(&heartbeat).0.is_empty() {
-        let reply = context.groups.begin(Command::ConsumerHeartbeat(Box::new(heartbeat)));
-        return call.waiting(async move { response_of(reply.await) });
+        let reply = context.groups.submit(heartbeat);
+        return call.waiting(async move { reply.await.into_response() });
     }
     let (context, at) = (Arc::clone(context), call.clone());
     call.waiting(async move {
@@ -47,17 +46,9 @@ pub(super) fn handle(
         if let Err(code) = context.access(&at).group(Operation::Read, &heartbeat.group_id) {
             return ConsumerHeartbeatReply::failed(code).into_response();
         }
-        let command = Command::ConsumerHeartbeat(Box::new(ConsumerHeartbeat { matches, ..heartbeat }));
-        response_of(context.groups.submit(command).await)
+        let command = ConsumerHeartbeat { matches, ..heartbeat };
+        context.groups.submit(command).await.into_response()
     })
-}
-
-fn response_of(reply: Reply) -> ConsumerGroupHeartbeatResponse {
-    match reply {
-        Reply::ConsumerHeartbeat(reply) => reply,
-        _ => ConsumerHeartbeatReply::failed(ErrorCode::UnknownServerError),
-    }
-    .into_response()
 }
 
 /// Compares patterns with the topics. The client learns only of topics that it may see.

@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 use super::authorization::{Operation, REFUSED};
 use super::describe_acls::NO_AUTHORIZER;
-use super::forward::{REQUEST_TIMEOUT, WRONG_REPLY, code_of, message_of, submit};
+use super::forward::{REQUEST_TIMEOUT, code_of, message_of, submit};
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
 
@@ -45,9 +45,9 @@ fn refuse_all(count: usize, code: ErrorCode, message: &str) -> CreateAclsRespons
 
 async fn create(context: &BrokerContext, call: &Call, request: CreateAclsRequest) -> CreateAclsResponse {
     let acls = request.creations.iter().map(record).collect();
-    let command = proto::command::Command::CreateAcls(proto::CreateAcls { acls });
+    let command = proto::CreateAcls { acls };
     match submit(context, command, REQUEST_TIMEOUT).await {
-        Ok(proto::command_reply::Reply::CreateAcls(reply)) => {
+        Ok(reply) => {
             for (asked, created) in request.creations.iter().zip(&reply.acls) {
                 if created.error_code == 0 && !created.unchanged {
                     tracing::info!(target: "ottla::audit", by = %call.principal, rule = ?asked, "ACL added");
@@ -60,7 +60,6 @@ async fn create(context: &BrokerContext, call: &Call, request: CreateAclsRequest
             };
             CreateAclsResponse { results: reply.acls.into_iter().map(result).collect(), ..Default::default() }
         }
-        Ok(_) => refuse_all(request.creations.len(), ErrorCode::UnknownServerError, WRONG_REPLY),
         Err((code, message)) => refuse_all(request.creations.len(), code, &message),
     }
 }

@@ -87,7 +87,7 @@ async fn create(
         lifetime_ms: request.max_lifetime_ms,
         now_ms: BrokerContext::now_ms(),
     };
-    let reply = carry_out(context, call, proto::command::Command::CreateDelegationToken(command)).await?;
+    let reply = carry_out(context, call, command).await?;
     let hmac = secret.hmac(&token_id);
     Ok((token_id, hmac, reply))
 }

@@ -10,7 +10,7 @@ use ottla_wire::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 use ottla_wire::text::Text;
 
 use super::authorization::{Operation, REFUSED};
-use super::forward::{QUOTA_EXCEEDED, patience, refusal_of, wait_for_index};
+use super::forward::{QUOTA_EXCEEDED, patience, submit};
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
 use crate::quotas::changes;
@@ -88,18 +88,9 @@ async fn create(context: &BrokerContext, request: CreatePartitionsRequest) -> Cr
         validate_only: request.validate_only,
         topics: request.topics.iter().map(to_command).collect(),
     };
-    let reply =
-        context.controller.submit_within(proto::command::Command::CreatePartitions(command), patience).await;
-    let results = match reply {
-        Err(error) => refuse_all(ErrorCode::RequestTimedOut, &error.to_string()),
-        Ok(reply) => match (refusal_of(&reply), reply.reply) {
-            (Err((code, message)), _) => refuse_all(code, &message),
-            (Ok(()), Some(proto::command_reply::Reply::CreatePartitions(created))) => {
-                wait_for_index(context, reply.index, patience).await;
-                created.topics.into_iter().map(to_answer).collect()
-            }
-            _ => refuse_all(ErrorCode::UnknownServerError, "unexpected response from the controller"),
-        },
+    let results = match submit(context, command, patience).await {
+        Ok(reply) => reply.topics.into_iter().map(to_answer).collect(),
+        Err((code, message)) => refuse_all(code, &message),
     };
     CreatePartitionsResponse { results, ..Default::default() }
 }

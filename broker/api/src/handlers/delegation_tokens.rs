@@ -1,5 +1,6 @@
 //! Shared code of the four APIs of delegation tokens (KIP-48): who can use them, and the names of principals in requests.
 
+use ottla_link::Question;
 use ottla_link::log_limit::LogLimit;
 use ottla_metadata::credentials::Principal as Owner;
 use ottla_proto::controller as proto;
@@ -42,18 +43,18 @@ pub(super) fn token_of(context: &BrokerContext, secret: &TokenSecret, hmac: &[u8
 pub(super) async fn carry_out(
     context: &BrokerContext,
     call: &Call,
-    command: proto::command::Command,
+    question: impl Into<Question<proto::DelegationTokenReply>>,
 ) -> Result<proto::DelegationTokenReply, ErrorCode> {
-    let changes = changes::of_command(&command, &context.image.current(), 0);
+    let question = question.into();
+    let changes = changes::of_command(question.command(), &context.image.current(), 0);
     if !context.quotas.mutations(&call.principal, call.client_name(), true).try_take(changes) {
         return Err(ErrorCode::ThrottlingQuotaExceeded);
     }
-    match submit(context, command, REQUEST_TIMEOUT).await {
-        Ok(proto::command_reply::Reply::DelegationToken(reply)) => {
+    match submit(context, question, REQUEST_TIMEOUT).await {
+        Ok(reply) => {
             tracing::info!(target: "ottla::audit", by = %call.principal, api = ?call.api_key, "delegation token changed");
             Ok(reply)
         }
-        Ok(_) => Err(ErrorCode::UnknownServerError),
         Err((code, message)) => {
             static REFUSED: LogLimit = LogLimit::of_events();
             if let Some(left_out) = REFUSED.line(&(&call.principal, code.code())) {

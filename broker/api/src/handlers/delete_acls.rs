@@ -12,7 +12,7 @@ use ottla_wire::text::Text;
 
 use super::authorization::{Operation, REFUSED};
 use super::describe_acls::NO_AUTHORIZER;
-use super::forward::{REQUEST_TIMEOUT, WRONG_REPLY, code_of, message_of, submit};
+use super::forward::{REQUEST_TIMEOUT, code_of, message_of, submit};
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
 
@@ -46,9 +46,9 @@ fn refuse_all(count: usize, code: ErrorCode, message: &str) -> DeleteAclsRespons
 async fn delete(context: &BrokerContext, call: &Call, request: DeleteAclsRequest) -> DeleteAclsResponse {
     let count = request.filters.len();
     let filters = request.filters.into_iter().map(filter).collect();
-    let command = proto::command::Command::DeleteAcls(proto::DeleteAcls { filters });
+    let command = proto::DeleteAcls { filters };
     match submit(context, command, REQUEST_TIMEOUT).await {
-        Ok(proto::command_reply::Reply::DeleteAcls(reply)) => {
+        Ok(reply) => {
             for rule in reply.filters.iter().flat_map(|found| &found.acls) {
                 tracing::info!(target: "ottla::audit", by = %call.principal, ?rule, "ACL removed");
             }
@@ -62,7 +62,6 @@ async fn delete(context: &BrokerContext, call: &Call, request: DeleteAclsRequest
                 ..Default::default()
             }
         }
-        Ok(_) => refuse_all(count, ErrorCode::UnknownServerError, WRONG_REPLY),
         Err((code, message)) => refuse_all(count, code, &message),
     }
 }

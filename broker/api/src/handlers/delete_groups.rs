@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_coordinator::group::{Command, Reply};
+use ottla_coordinator::group::DeleteGroup;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::delete_groups_response::Result as Deleted;
 use ottla_wire::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
@@ -56,11 +56,8 @@ async fn delete(context: &BrokerContext, call: &Call, group_id: &Text) -> ErrorC
         Ok(()) => delete_share_group_offsets::forget_group(context, group_id).await,
         refused => refused,
     };
-    let command = Command::DeleteGroup { group_id: group_id.clone() };
-    match context.groups.begin_if(ready, command).await {
-        Reply::DeleteGroup(error) => error,
-        _ => ErrorCode::UnknownServerError,
-    }
+    let command = DeleteGroup { group_id: group_id.clone() };
+    context.groups.submit_if(ready, command).await
 }
 
 #[cfg(test)]

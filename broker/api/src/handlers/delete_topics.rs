@@ -12,7 +12,7 @@ use ottla_wire::text::Text;
 use uuid::Uuid;
 
 use super::authorization::{Operation, REFUSED};
-use super::forward::{QUOTA_EXCEEDED, patience, refusal_of, wait_for_index};
+use super::forward::{QUOTA_EXCEEDED, patience, submit};
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
 use crate::quotas::changes;
@@ -154,18 +154,9 @@ async fn delete(
             .collect(),
     };
     let patience = patience(timeout_ms);
-    let reply =
-        context.controller.submit_within(proto::command::Command::DeleteTopics(command), patience).await;
-    let responses = match reply {
-        Err(error) => refuse_all(ErrorCode::RequestTimedOut, &error.to_string()),
-        Ok(reply) => match (refusal_of(&reply), reply.reply) {
-            (Err((code, message)), _) => refuse_all(code, &message),
-            (Ok(()), Some(proto::command_reply::Reply::DeleteTopics(deleted))) => {
-                wait_for_index(context, reply.index, patience).await;
-                deleted.topics.into_iter().map(to_answer).collect()
-            }
-            _ => refuse_all(ErrorCode::UnknownServerError, "unexpected response from the controller"),
-        },
+    let responses = match submit(context, command, patience).await {
+        Ok(reply) => reply.topics.into_iter().map(to_answer).collect(),
+        Err((code, message)) => refuse_all(code, &message),
     };
     DeleteTopicsResponse { responses, ..Default::default() }
 }

@@ -9,7 +9,7 @@ use ottla_wire::messages::{ElectLeadersRequest, ElectLeadersResponse};
 use ottla_wire::text::Text;
 
 use super::authorization::{Operation, REFUSED};
-use super::forward::{check_flat, message_of, misunderstood, number_of, patience, submit};
+use super::forward::{check_flat, message_of, number_of, patience, submit};
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
 
@@ -55,14 +55,9 @@ async fn elect(context: &BrokerContext, request: ElectLeadersRequest) -> ElectLe
         return ElectLeadersResponse::default();
     }
     let command = proto::ElectLeaders { unclean: request.election_type == UNCLEAN, partitions };
-    let command = proto::command::Command::ElectLeaders(command);
     match submit(context, command, patience(request.timeout_ms)).await {
-        Ok(proto::command_reply::Reply::ElectLeaders(reply)) => {
+        Ok(reply) => {
             ElectLeadersResponse { replica_election_results: answers(reply.partitions), ..Default::default() }
-        }
-        Ok(_) => {
-            let (code, message) = misunderstood();
-            refused(&request, code, &message)
         }
         Err((code, message)) => refused(&request, code, &message),
     }

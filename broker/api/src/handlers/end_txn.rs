@@ -4,10 +4,8 @@
 use std::sync::Arc;
 
 use ottla_coordinator::transaction::{
-    Command, EndTxn, PRODUCER_FENCED_SINCE_END_TXN, ProducerReply, Reply, TransactionVersion,
-    for_request_version,
+    EndTxn, PRODUCER_FENCED_SINCE_END_TXN, TransactionVersion, for_request_version,
 };
-use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{EndTxnRequest, EndTxnResponse};
 
 use super::authorization::Operation;
@@ -23,7 +21,7 @@ pub(super) fn handle(dispatcher: &Dispatcher, _: &mut Client, call: Call, reques
         return call.ready(&EndTxnResponse { error_code: code.code(), ..Default::default() });
     }
     call.exclusive(async move {
-        let command = Command::EndTxn(EndTxn {
+        let command = EndTxn {
             transactional_id: request.transactional_id,
             producer_id: request.producer_id,
             producer_epoch: request.producer_epoch,
@@ -34,11 +32,8 @@ pub(super) fn handle(dispatcher: &Dispatcher, _: &mut Client, call: Call, reques
                 TransactionVersion::V0
             },
             fresh_producer_id: None,
-        });
-        let reply = match context.transactions.submit(command).await {
-            Reply::EndTxn(reply) => reply,
-            _ => ProducerReply::refused(ErrorCode::UnknownServerError),
         };
+        let reply = context.transactions.submit(command).await;
         let error = for_request_version(reply.error, version, PRODUCER_FENCED_SINCE_END_TXN);
         let mut response = EndTxnResponse { error_code: error.code(), ..Default::default() };
         if version >= VERSION_2_FROM {

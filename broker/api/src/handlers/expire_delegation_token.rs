@@ -40,6 +40,6 @@ async fn expire(
         expiry_period_ms: request.expiry_time_period_ms,
         now_ms: BrokerContext::now_ms(),
     };
-    let reply = carry_out(context, call, proto::command::Command::ExpireDelegationToken(command)).await?;
+    let reply = carry_out(context, call, command).await?;
     Ok(reply.expiry_ms)
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_proto::controller as proto;
+use ottla_link::{Question, SubmitError};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 
@@ -15,8 +15,6 @@ const PATIENCE_MIN: Duration = Duration::from_millis(500);
 
 /// How long a change is tried whose request names no timeout: `request.timeout.ms` of Kafka's brokers.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// The controller and this broker do not understand each other.
-pub(super) const WRONG_REPLY: &str = "unexpected response from the controller";
 
 /// What a client is told whose changes of the metadata come too fast.
 pub(super) const QUOTA_EXCEEDED: &str = "The throttling quota has been exceeded.";
@@ -46,26 +44,9 @@ pub(super) fn check_flat<'a>(
     Err((ErrorCode::InvalidRequest, message))
 }
 
-/// The refusal of a command as a whole, if it was refused.
-pub(super) fn refusal_of(reply: &proto::CommandReply) -> Result<(), (ErrorCode, String)> {
-    match &reply.failure {
-        Some(failure) if failure.error_code != 0 => {
-            Err((code_of(failure.error_code), failure.message.clone()))
-        }
-        _ => Ok(()),
-    }
-}
-
 /// Kafka's error code of a controller's answer.
 pub(super) fn code_of(code: i32) -> ErrorCode {
     i16::try_from(code).map_or(ErrorCode::UnknownServerError, ErrorCode::from_code)
-}
-
-/// Waits until this broker has applied the change that was answered.
-pub(super) async fn wait_for_index(context: &BrokerContext, index: i64, patience: Duration) {
-    if index > 0 {
-        context.image.wait_for(index, patience).await;
-    }
 }
 
 /// The texts of errors: none where there is no error.
@@ -73,26 +54,21 @@ pub(super) fn message_of(error_code: i32, message: String) -> Option<Text> {
     (error_code != 0).then(|| Text::from(message))
 }
 
-/// What a controller that answers another question than it was asked gets called.
-pub(super) fn misunderstood() -> (ErrorCode, String) {
-    (ErrorCode::UnknownServerError, WRONG_REPLY.to_owned())
-}
-
 /// Has the controller carry out a change and waits until this broker has seen it, so that the client's next request does;
 /// `Err`: it was refused as a whole.
-pub(super) async fn submit(
+pub(super) async fn submit<R>(
     context: &BrokerContext,
-    command: proto::command::Command,
+    question: impl Into<Question<R>>,
     patience: Duration,
-) -> Result<proto::command_reply::Reply, (ErrorCode, String)> {
-    let reply = context
-        .controller
-        .submit_within(command, patience)
-        .await
-        .map_err(|error| (ErrorCode::RequestTimedOut, error.to_string()))?;
-    refusal_of(&reply)?;
-    wait_for_index(context, reply.index, patience).await;
-    reply.reply.ok_or_else(misunderstood)
+) -> Result<R, (ErrorCode, String)> {
+    let decided = context.controller.submit(question, patience).await.map_err(|error| match error {
+        SubmitError::Link(error) => (ErrorCode::RequestTimedOut, error.to_string()),
+        SubmitError::Refused(code, message) => (code, message),
+    })?;
+    if decided.index > 0 {
+        context.image.wait_for(decided.index, patience).await;
+    }
+    Ok(decided.reply)
 }
 
 /// Kafka's number of a controller's error, which is always one of Kafka's.

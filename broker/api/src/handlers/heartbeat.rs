@@ -1,7 +1,6 @@
 //! Heartbeat 0-4: keeps a member in its classic group and tells it about rebalances.
 
-use ottla_coordinator::group::{Command, Heartbeat, Reply};
-use ottla_wire::error_code::ErrorCode;
+use ottla_coordinator::group::Heartbeat;
 use ottla_wire::messages::{HeartbeatRequest, HeartbeatResponse};
 
 use super::authorization::Operation;
@@ -14,13 +13,10 @@ pub(super) fn handle(
     request: HeartbeatRequest,
 ) -> Answer {
     let permitted = dispatcher.context.access(&call).group(Operation::Read, &request.group_id);
-    let command = Command::Heartbeat(Heartbeat::from_request(request));
-    let reply = dispatcher.context.groups.begin_if(permitted, command);
+    let command = Heartbeat::from_request(request);
+    let reply = dispatcher.context.groups.submit_if(permitted, command);
     call.waiting(async move {
-        let code = match reply.await {
-            Reply::Heartbeat(code) => code,
-            _ => ErrorCode::UnknownServerError,
-        };
+        let code = reply.await;
         HeartbeatResponse { error_code: code.code(), ..Default::default() }
     })
 }

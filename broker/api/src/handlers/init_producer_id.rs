@@ -4,17 +4,15 @@
 use std::sync::Arc;
 
 use ottla_coordinator::transaction::{
-    Command, InitProducerId, PRODUCER_FENCED_SINCE_INIT_PRODUCER_ID, ProducerReply, Reply,
-    for_request_version,
+    InitProducerId, PRODUCER_FENCED_SINCE_INIT_PRODUCER_ID, for_request_version,
 };
+use ottla_link::SubmitError;
 use ottla_link::log_limit::LogLimit;
-use ottla_link::producer_ids::ProducerIdError;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{InitProducerIdRequest, InitProducerIdResponse};
 use ottla_wire::text::Text;
 
 use super::authorization::Operation;
-use super::forward::code_of;
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
 
@@ -61,8 +59,8 @@ pub(super) fn handle(
                     tracing::warn!(%error, left_out, "cannot assign a producer id");
                 }
                 refused(match error {
-                    ProducerIdError::Link(_) => ErrorCode::CoordinatorNotAvailable,
-                    ProducerIdError::Refused(code, _) => code_of(code),
+                    SubmitError::Link(_) => ErrorCode::CoordinatorNotAvailable,
+                    SubmitError::Refused(code, _) => code,
                 })
             }
         }
@@ -85,7 +83,7 @@ async fn of_transactional_id(
     transactional_id: Text,
     request: &InitProducerIdRequest,
 ) -> InitProducerIdResponse {
-    let command = Command::InitProducerId(InitProducerId {
+    let command = InitProducerId {
         transactional_id,
         timeout_ms: request.transaction_timeout_ms,
         producer_id: request.producer_id,
@@ -93,11 +91,8 @@ async fn of_transactional_id(
         enable_two_phase_commit: request.enable2_pc,
         keep_prepared: request.keep_prepared_txn,
         fresh_producer_id: None,
-    });
-    let reply = match context.transactions.submit_of(Some(client_host), command).await {
-        Reply::InitProducerId(reply) => reply,
-        _ => ProducerReply::refused(ErrorCode::UnknownServerError),
     };
+    let reply = context.transactions.submit_of(Some(client_host), command).await;
     let error = for_request_version(reply.error, version, PRODUCER_FENCED_SINCE_INIT_PRODUCER_ID);
     InitProducerIdResponse {
         error_code: error.code(),

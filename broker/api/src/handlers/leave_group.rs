@@ -1,7 +1,6 @@
 //! LeaveGroup 0-5: members leave a classic group; from version 3 on, several at once.
 
-use ottla_coordinator::group::{Command, Leave, LeaveReply, Reply};
-use ottla_wire::error_code::ErrorCode;
+use ottla_coordinator::group::Leave;
 use ottla_wire::messages::LeaveGroupRequest;
 
 use super::authorization::Operation;
@@ -15,13 +14,7 @@ pub(super) fn handle(
 ) -> Answer {
     let version = call.version;
     let permitted = dispatcher.context.access(&call).group(Operation::Read, &request.group_id);
-    let command = Command::Leave(Leave::from_request(request, version));
-    let reply = dispatcher.context.groups.begin_if(permitted, command);
-    call.waiting(async move {
-        match reply.await {
-            Reply::Leave(reply) => reply,
-            _ => LeaveReply { error: ErrorCode::UnknownServerError, members: Vec::new() },
-        }
-        .into_response(version)
-    })
+    let command = Leave::from_request(request, version);
+    let reply = dispatcher.context.groups.submit_if(permitted, command);
+    call.waiting(async move { reply.await.into_response(version) })
 }

@@ -1,7 +1,7 @@
 //! OffsetCommit 2-10: stores offsets, for a group with or without members. From version 9 on, members of consumer groups can
 //! commit. From version 10 on, requests contain topic ids instead of names.
 
-use ottla_coordinator::group::{Command, OffsetCommit, Reply};
+use ottla_coordinator::group::OffsetCommit;
 use ottla_metadata::image::{MetadataImage, TopicImage};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::offset_commit_response::{Partition, Topic};
@@ -29,9 +29,9 @@ pub(super) fn handle(
         let by_id = (call.version >= BY_ID_FROM).then_some(&ids[..]);
         check_topics(&dispatcher.context.image.current(), &access, by_id, &mut commit);
     }
-    let reply = dispatcher.context.groups.begin_if(permitted, Command::OffsetCommit(commit));
+    let reply = dispatcher.context.groups.submit_if(permitted, commit);
     call.waiting(async move {
-        let Reply::OffsetCommit(results) = reply.await else { return OffsetCommitResponse::default() };
+        let results = reply.await;
         // The results have the order of the request, so we can add the ids to them.
         let topics = results
             .into_iter()

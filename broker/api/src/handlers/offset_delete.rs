@@ -1,6 +1,6 @@
 //! OffsetDelete 0: deletes the committed offsets of single partitions.
 
-use ottla_coordinator::group::{Command, OffsetDelete, Reply, TopicResult};
+use ottla_coordinator::group::{OffsetDelete, TopicResult};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::offset_delete_response::{Partition, Topic};
 use ottla_wire::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
@@ -36,10 +36,10 @@ pub(super) fn handle(
             TopicResult { partitions: partitions.collect(), topic: topic.name }
         })
         .collect();
-    let command = Command::OffsetDelete(OffsetDelete { group_id: request.group_id, topics });
-    let reply = dispatcher.context.groups.begin_if(permitted, command);
+    let command = OffsetDelete { group_id: request.group_id, topics };
+    let reply = dispatcher.context.groups.submit_if(permitted, command);
     call.exclusive(async move {
-        let Reply::OffsetDelete(reply) = reply.await else { return OffsetDeleteResponse::default() };
+        let reply = reply.await;
         OffsetDeleteResponse {
             error_code: reply.error.code(),
             topics: reply.topics.into_iter().map(deleted).collect(),

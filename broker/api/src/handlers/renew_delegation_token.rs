@@ -40,6 +40,6 @@ async fn renew(
         renew_period_ms: request.renew_period_ms,
         now_ms: BrokerContext::now_ms(),
     };
-    let reply = carry_out(context, call, proto::command::Command::RenewDelegationToken(command)).await?;
+    let reply = carry_out(context, call, command).await?;
     Ok(reply.expiry_ms)
 }

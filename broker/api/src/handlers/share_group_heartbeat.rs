@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use futures_util::stream::StreamExt;
 use ottla_coordinator::consumer_group::Partitions;
-use ottla_coordinator::group::{Command, Reply};
 use ottla_coordinator::share_group::{
     Initialization, ShareHeartbeat, ShareHeartbeatReply, ShareStateChange, ShareStateCommand,
 };
@@ -49,12 +48,9 @@ pub(super) fn handle(
     }
     let (group_id, asker) = (request.group_id.detached(), Asker::from(&call));
     let heartbeat = ShareHeartbeat::from_request(request, client_of(&call));
-    let reply = context.groups.begin(Command::ShareHeartbeat(Box::new(heartbeat)));
+    let reply = context.groups.submit(heartbeat);
     call.waiting(async move {
-        let mut reply = match reply.await {
-            Reply::ShareHeartbeat(reply) => reply,
-            _ => ShareHeartbeatReply::failed(ErrorCode::UnknownServerError),
-        };
+        let mut reply = reply.await;
         if let Some(initialization) = reply.initialize.take() {
             // A few bytes of a request can ask for thousands of writes. What finds no place is asked for again by a later heartbeat.
             let bytes = initialization.partitions_count() * PARTITION_BYTES;
@@ -110,9 +106,9 @@ async fn initialize(context: &BrokerContext, group_id: Text, initialization: Ini
     }
     let change = ShareStateChange::Initialized { partitions: initialized, create: false };
     let command = ShareStateCommand { group_id: group_id.clone(), must_be_empty: false, change };
-    let reply = context.groups.submit(Command::ShareState(Box::new(command))).await;
+    let reply = context.groups.submit(command).await;
     static UNTOLD: LogLimit = LogLimit::of_events();
-    if reply != Reply::ShareState(ErrorCode::None)
+    if reply != ErrorCode::None
         && let Some(left_out) = UNTOLD.line(&group_id)
     {
         tracing::warn!(

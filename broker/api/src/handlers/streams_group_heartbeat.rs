@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_coordinator::consumer_group::Refusal;
-use ottla_coordinator::group::{Command, Reply};
 use ottla_coordinator::streams_group::{
     MissingTopic, StatusCode, StreamsHeartbeat, StreamsHeartbeatReply, Topology,
 };
@@ -52,12 +51,9 @@ pub(super) fn handle(
     }
     let context = Arc::clone(context);
     let at = call.clone();
-    let reply = context.groups.begin(Command::StreamsHeartbeat(Box::new(heartbeat)));
+    let reply = context.groups.submit(heartbeat);
     call.waiting(async move {
-        let mut reply = match reply.await {
-            Reply::StreamsHeartbeat(reply) => *reply,
-            _ => StreamsHeartbeatReply::failed(ErrorCode::UnknownServerError),
-        };
+        let mut reply = *reply.await;
         if !reply.missing.is_empty() {
             create_missing(&context, &at, &access, &mut reply);
         }

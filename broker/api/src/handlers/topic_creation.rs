@@ -8,7 +8,7 @@ use ottla_proto::controller as proto;
 use ottla_wire::error_code::ErrorCode;
 
 use super::Call;
-use super::forward::{misunderstood, submit};
+use super::forward::submit;
 use crate::context::BrokerContext;
 use crate::quotas::changes;
 
@@ -63,9 +63,6 @@ impl TopicCreation {
         if self.0.topics.is_empty() {
             return Ok(Vec::new());
         }
-        match submit(context, proto::command::Command::CreateTopics(self.0), patience).await? {
-            proto::command_reply::Reply::CreateTopics(reply) => Ok(reply.topics),
-            _ => Err(misunderstood()),
-        }
+        Ok(submit(context, self.0, patience).await?.topics)
     }
 }

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use ottla_coordinator::group::{Command, OffsetCommit, Reply, TopicPartition};
+use ottla_coordinator::group::{OffsetCommit, TopicPartition};
 use ottla_coordinator::transaction::verification::error_for_txn_offset_commit;
 use ottla_coordinator_runtime::transactions::verification::Question;
 use ottla_metadata::internal_topics::CONSUMER_OFFSETS;
@@ -82,9 +82,7 @@ async fn commit(
             return refused(&commit, &ids, error);
         }
     }
-    let Reply::OffsetCommit(results) = context.groups.submit(Command::OffsetCommit(commit)).await else {
-        return TxnOffsetCommitResponse::default();
-    };
+    let results = context.groups.submit(commit).await;
     // The results have the order of the request.
     let topics = results
         .into_iter()

@@ -30,7 +30,7 @@ pub(super) fn handle(
     }
     let command = proto::UnregisterBroker { broker_id: request.broker_id };
     call.exclusive(async move {
-        let outcome = submit(&context, proto::command::Command::UnregisterBroker(command), PATIENCE).await;
+        let outcome = submit(&context, command, PATIENCE).await;
         let mut response = UnregisterBrokerResponse::default();
         if let Err((code, message)) = outcome {
             response.error_code = code.code();

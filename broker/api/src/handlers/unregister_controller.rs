@@ -31,7 +31,6 @@ pub(super) fn handle(
     // The active controller adds its own id.
     let command = proto::UnregisterController { node_id: request.controller_id, leader_id: -1 };
     call.exclusive(async move {
-        let command = proto::command::Command::UnregisterController(command);
         if let Err((code, message)) = submit(&context, command, PATIENCE).await {
             response.error_code = code.code();
             response.error_message = Some(Text::from(message));

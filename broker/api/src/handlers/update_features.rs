@@ -11,7 +11,7 @@ use ottla_wire::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use ottla_wire::text::Text;
 
 use super::authorization::{Operation, REFUSED};
-use super::forward::{code_of, misunderstood, patience, submit};
+use super::forward::{code_of, patience, submit};
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
 
@@ -49,15 +49,10 @@ async fn update(
         updates: request.feature_updates.iter().map(|update| to_command(version, update)).collect(),
         ..proto::UpdateFeatures::default()
     };
-    let command = proto::command::Command::UpdateFeatures(command);
-    let outcome = match submit(context, command, patience(request.timeout_ms)).await {
-        Ok(proto::command_reply::Reply::UpdateFeatures(reply)) => {
-            let failed = reply.features.into_iter().find(|feature| feature.error_code != 0);
-            failed.map_or(Ok(()), |failed| Err((code_of(failed.error_code), failed.message)))
-        }
-        Ok(_) => Err(misunderstood()),
-        Err(refusal) => Err(refusal),
-    };
+    let outcome = submit(context, command, patience(request.timeout_ms)).await.and_then(|reply| {
+        let failed = reply.features.into_iter().find(|feature| feature.error_code != 0);
+        failed.map_or(Ok(()), |failed| Err((code_of(failed.error_code), failed.message)))
+    });
     let mut response = UpdateFeaturesResponse::default();
     match outcome {
         Ok(()) if version < ONE_OUTCOME_FROM => {

@@ -7,6 +7,7 @@ use ottla_wire::text::Text;
 use uuid::Uuid;
 
 use crate::consumer_group::{ConsumerHeartbeat, ConsumerHeartbeatReply};
+use crate::question::questions;
 use crate::share_group::{ShareHeartbeat, ShareHeartbeatReply, ShareStateCommand};
 use crate::streams_group::{StreamsHeartbeat, StreamsHeartbeatReply};
 
@@ -94,10 +95,14 @@ pub enum Command {
     /// OffsetDelete.
     OffsetDelete(OffsetDelete),
     /// One group of a DeleteGroups.
-    DeleteGroup {
-        /// The group.
-        group_id: Text,
-    },
+    DeleteGroup(DeleteGroup),
+}
+
+/// Deletes a group without members, and its offsets.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DeleteGroup {
+    /// The group.
+    pub group_id: Text,
 }
 
 /// The answer to a command, of its own kind.
@@ -375,7 +380,7 @@ impl Command {
             Self::StreamsHeartbeat(command) => &command.group_id,
             Self::OffsetCommit(command) => &command.group_id,
             Self::OffsetDelete(command) => &command.group_id,
-            Self::DeleteGroup { group_id } => group_id,
+            Self::DeleteGroup(command) => &command.group_id,
         }
     }
 
@@ -392,34 +397,30 @@ impl Command {
             | Self::ShareState(_)
             | Self::OffsetCommit(_)
             | Self::OffsetDelete(_)
-            | Self::DeleteGroup { .. } => None,
-        }
-    }
-
-    /// The answer that refuses all of it with one code, whatever the shell found of single partitions: for example because
-    /// this node is not the coordinator.
-    pub fn refusal(&self, error: ErrorCode) -> Reply {
-        match self {
-            Self::Join(command) => Reply::Join(JoinReply::refused(error, command.member_id.clone())),
-            Self::Sync(_) => Reply::Sync(SyncReply::refused(error)),
-            Self::Heartbeat(_) => Reply::Heartbeat(error),
-            Self::Leave(_) => Reply::Leave(LeaveReply { error, members: Vec::new() }),
-            Self::ConsumerHeartbeat(_) => Reply::ConsumerHeartbeat(ConsumerHeartbeatReply::failed(error)),
-            Self::ShareHeartbeat(_) => Reply::ShareHeartbeat(ShareHeartbeatReply::failed(error)),
-            Self::ShareState(_) => Reply::ShareState(error),
-            Self::StreamsHeartbeat(_) => {
-                Reply::StreamsHeartbeat(Box::new(StreamsHeartbeatReply::failed(error)))
-            }
-            Self::OffsetCommit(command) => Reply::OffsetCommit(command.refused(error)),
-            Self::OffsetDelete(_) => Reply::OffsetDelete(OffsetDeleteReply { error, topics: Vec::new() }),
-            Self::DeleteGroup { .. } => Reply::DeleteGroup(error),
+            | Self::DeleteGroup(_) => None,
         }
     }
 }
 
+questions! {
+    Join => Join(JoinReply), refused: |join, error| JoinReply::refused(error, join.member_id.clone());
+    Sync => Sync(SyncReply), refused: |_, error| SyncReply::refused(error);
+    Heartbeat => Heartbeat(ErrorCode), refused: |_, error| error;
+    Leave => Leave(LeaveReply), refused: |_, error| LeaveReply { error, members: Vec::new() };
+    ConsumerHeartbeat => ConsumerHeartbeat(ConsumerHeartbeatReply),
+        refused: |_, error| ConsumerHeartbeatReply::failed(error);
+    ShareHeartbeat => ShareHeartbeat(ShareHeartbeatReply), refused: |_, error| ShareHeartbeatReply::failed(error);
+    ShareStateCommand => ShareState(ErrorCode), refused: |_, error| error;
+    StreamsHeartbeat => StreamsHeartbeat(Box<StreamsHeartbeatReply>),
+        refused: |_, error| Box::new(StreamsHeartbeatReply::failed(error));
+    OffsetCommit => OffsetCommit(Vec<TopicResult>), refused: OffsetCommit::all_refused;
+    OffsetDelete => OffsetDelete(OffsetDeleteReply), refused: |_, error| OffsetDeleteReply { error, topics: Vec::new() };
+    DeleteGroup => DeleteGroup(ErrorCode), refused: |_, error| error;
+}
+
 impl OffsetCommit {
     /// The answer with this code for every partition.
-    fn refused(&self, error: ErrorCode) -> Vec<TopicResult> {
+    fn all_refused(&self, error: ErrorCode) -> Vec<TopicResult> {
         let mut results = self.results(error);
         for (_, code) in results.iter_mut().flat_map(|topic| &mut topic.partitions) {
             *code = error;

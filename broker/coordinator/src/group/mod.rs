@@ -59,9 +59,9 @@ use crate::share_group::ShareGroupConfig;
 use crate::streams_group::StreamsGroupConfig;
 
 pub use command::{
-    Append, Command, CoordinatorRecord, Effects, Heartbeat, Join, JoinReply, JoinedMember, Leave, LeaveReply,
-    MemberIdentity, Now, OffsetCommit, OffsetDelete, OffsetDeleteReply, OffsetToCommit, Protocol, Reply,
-    RequestToken, Sync, SyncReply, Ticket, TopicResult, Transaction,
+    Append, Command, CoordinatorRecord, DeleteGroup, Effects, Heartbeat, Join, JoinReply, JoinedMember,
+    Leave, LeaveReply, MemberIdentity, Now, OffsetCommit, OffsetDelete, OffsetDeleteReply, OffsetToCommit,
+    Protocol, Reply, RequestToken, Sync, SyncReply, Ticket, TopicResult, Transaction,
 };
 pub use convert::Client;
 pub use describe::{GroupDescription, GroupFilter, GroupListing, MemberDescription};
@@ -315,7 +315,9 @@ impl GroupCoordinator {
             Command::StreamsHeartbeat(command) => self.streams_heartbeat(now, token, &command, effects),
             Command::OffsetCommit(command) => self.commit_offsets(now, token, command, effects),
             Command::OffsetDelete(command) => self.delete_offsets(now, token, command, effects),
-            Command::DeleteGroup { group_id } => self.delete_group(now, token, &group_id, effects),
+            Command::DeleteGroup(DeleteGroup { group_id }) => {
+                self.delete_group(now, token, &group_id, effects);
+            }
         }
         // A delay of zero ends in the step that began it.
         self.tick(now, effects);

@@ -10,8 +10,8 @@ use crate::consumer_group::{
     ConsumerHeartbeat, GroupOverrides, Partitions, PatternMatches, TopicView, TopicsView,
 };
 use crate::group::{
-    Command, Effects, GroupConfig, GroupCoordinator, GroupFilter, Join, Now, OffsetCommit, Protocol, Reply,
-    RequestToken,
+    Command, DeleteGroup, Effects, GroupConfig, GroupCoordinator, GroupFilter, Join, Now, OffsetCommit,
+    Protocol, Reply, RequestToken,
 };
 
 const TOPIC: Uuid = Uuid::from_u128(1);
@@ -391,7 +391,7 @@ fn an_empty_group_is_changed_from_outside_and_deleted() {
     assert_eq!(world.machine.share_partitions(&Text::from("g")).unwrap().2, 1);
     world.joined("a");
     assert_eq!(world.change(true, ShareStateChange::NextEpoch { create: false }), ErrorCode::NonEmptyGroup);
-    let delete = || Command::DeleteGroup { group_id: Text::from("g") };
+    let delete = || Command::DeleteGroup(DeleteGroup { group_id: Text::from("g") });
     assert_eq!(world.run(delete()), Reply::DeleteGroup(ErrorCode::NonEmptyGroup));
     world.beat("a", -1, None);
     assert_eq!(world.change(true, ShareStateChange::Forget(vec![TOPIC])), ErrorCode::None);

@@ -6,6 +6,7 @@ use ottla_wire::text::Text;
 
 use super::state::{NO_PRODUCER_EPOCH, NO_PRODUCER_ID, TransactionVersion};
 use crate::group::{Append, RequestToken, TopicPartition};
+use crate::question::questions;
 
 /// First versions of requests that know PRODUCER_FENCED (KIP-588); see [`for_request_version`].
 pub const PRODUCER_FENCED_SINCE_INIT_PRODUCER_ID: i16 = 4;
@@ -98,15 +99,12 @@ impl Command {
             Self::EndTxn(command) => &command.transactional_id,
         }
     }
+}
 
-    /// The answer that refuses it.
-    pub fn refusal(&self, error: ErrorCode) -> Reply {
-        match self {
-            Self::InitProducerId(_) => Reply::InitProducerId(ProducerReply::refused(error)),
-            Self::AddPartitions(_) => Reply::AddPartitions(error),
-            Self::EndTxn(_) => Reply::EndTxn(ProducerReply::refused(error)),
-        }
-    }
+questions! {
+    InitProducerId => InitProducerId(ProducerReply), refused: |_, error| ProducerReply::refused(error);
+    AddPartitions => AddPartitions(ErrorCode), refused: |_, error| error;
+    EndTxn => EndTxn(ProducerReply), refused: |_, error| ProducerReply::refused(error);
 }
 
 /// A producer id and epoch, or why there is none.

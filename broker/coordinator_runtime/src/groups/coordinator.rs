@@ -1,9 +1,6 @@
 //! The coordinator of the groups in one partition of `__consumer_offsets`.
 
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use ottla_coordinator::consumer_group::{ConsumerHeartbeat, TopicsView};
@@ -109,35 +106,6 @@ impl Coordinator for GroupCoordinator {
     }
 }
 
-/// A reply that comes later.
-pub(super) struct PendingReply {
-    receiver: oneshot::Receiver<Reply>,
-    command: Option<Command>,
-}
-
-/// The coordinator went away without an answer.
-pub(super) struct Closed(Option<Command>);
-
-impl Closed {
-    pub(super) fn into_refusal(self) -> Reply {
-        self.0.map_or(Reply::Heartbeat(ErrorCode::NotCoordinator), |command| {
-            command.refusal(ErrorCode::NotCoordinator)
-        })
-    }
-}
-
-impl Future for PendingReply {
-    type Output = Result<Reply, Closed>;
-
-    fn poll(mut self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<Self::Output> {
-        match Pin::new(&mut self.receiver).poll(task) {
-            Poll::Ready(Ok(reply)) => Poll::Ready(Ok(reply)),
-            Poll::Ready(Err(_)) => Poll::Ready(Err(Closed(self.command.take()))),
-            Poll::Pending => Poll::Pending,
-        }
-    }
-}
-
 impl Shard<GroupCoordinator> {
     pub(super) fn new(
         partition: Arc<Partition>,
@@ -168,19 +136,15 @@ impl Shard<GroupCoordinator> {
         )
     }
 
-    /// Carries a command out; its reply now (refused) or later.
-    pub(super) fn submit(self: &Arc<Self>, command: Command) -> Result<PendingReply, Box<Reply>> {
+    /// Begins a command. See [`Shard::request`] for its reply.
+    pub(super) fn submit(self: &Arc<Self>, command: Command) -> Result<oneshot::Receiver<Reply>, ErrorCode> {
         let address = ShardMemory::address_of(command.client_host().map(|host| &**host));
-        let receiver = self.request(|machine, Memories { members, offsets }, now, token, effects| {
+        self.request(|machine, Memories { members, offsets }, now, token, effects| {
             machine.set_memory_left(members.left(address));
             machine.set_offsets_bytes_left(offsets.note(machine.durable().memory_bytes()));
-            machine.step(now, token, command.clone(), effects);
+            machine.step(now, token, command, effects);
             members.note(std::mem::take(&mut effects.memory), address);
-        });
-        match receiver {
-            Ok(receiver) => Ok(PendingReply { receiver, command: Some(command) }),
-            Err(error) => Err(Box::new(command.refusal(error))),
-        }
+        })
     }
 
     /// Patterns that must be compared with these topics before a heartbeat.

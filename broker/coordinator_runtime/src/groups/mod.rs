@@ -24,6 +24,7 @@ use ottla_partitions::ReplicaManager;
 
 use std::sync::Arc;
 
+use ottla_coordinator::Question;
 use ottla_coordinator::consumer_group::{ConsumerHeartbeat, TopicsView};
 use ottla_coordinator::group::{Command, GroupConfig, GroupCoordinator, Reply};
 use ottla_metadata::image::{MetadataDelta, MetadataImage};
@@ -35,10 +36,10 @@ use tokio_util::task::TaskTracker;
 
 use crate::client_memory::ClientMemory;
 use crate::memory::CoordinatorMemory;
+use crate::shard::reply_of;
 use crate::shard::{Shard, WrittenMarker};
 use crate::shards::Shards;
 
-use coordinator::Closed;
 use creations::TopicCreations;
 use topics::ClusterView;
 
@@ -204,39 +205,23 @@ impl GroupService {
         shard.map(|shard| shard.patterns_to_match(command)).unwrap_or_default()
     }
 
-    /// Carries a command out and gives its reply, when that is true.
-    pub async fn submit(&self, command: Command) -> Reply {
-        let shard = match self.shards.of(command.group_id()) {
-            Ok(shard) => shard,
-            Err(error) => return command.refusal(error),
-        };
-        match shard.submit(command) {
-            Ok(reply) => reply.await.unwrap_or_else(Closed::into_refusal),
-            Err(reply) => *reply,
-        }
-    }
-
     /// Begins a command now, in the order of the caller, and gives its reply later.
-    pub fn begin(&self, command: Command) -> impl Future<Output = Reply> + Send + use<> {
-        self.begin_if(Ok(()), command)
+    pub fn submit<Q: Question<Command, Reply>>(
+        &self,
+        question: Q,
+    ) -> impl Future<Output = Q::Reply> + use<Q> {
+        self.submit_if(Ok(()), question)
     }
 
-    /// As [`Self::begin`], if that is permitted; otherwise the reply says why not.
-    pub fn begin_if(
+    /// As [`Self::submit`], if that is permitted; otherwise the reply says why not.
+    pub fn submit_if<Q: Question<Command, Reply>>(
         &self,
         permitted: Result<(), ErrorCode>,
-        command: Command,
-    ) -> impl Future<Output = Reply> + Send + use<> {
-        let begun = match permitted.and_then(|()| self.shards.of(command.group_id())) {
-            Ok(shard) => shard.submit(command),
-            Err(error) => Err(Box::new(command.refusal(error))),
-        };
-        async move {
-            match begun {
-                Ok(reply) => reply.await.unwrap_or_else(Closed::into_refusal),
-                Err(reply) => *reply,
-            }
-        }
+        question: Q,
+    ) -> impl Future<Output = Q::Reply> + use<Q> {
+        let command: Command = question.clone().into();
+        let begun = permitted.and_then(|()| self.shards.of(command.group_id())?.submit(command));
+        async move { question.reply(reply_of(begun).await) }
     }
 
     /// Reads from the machine that coordinates a group.

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use ottla_coordinator::group::{CoordinatorRecord, OffsetCommit, OffsetToCommit, TopicResult, Transaction};
+use ottla_coordinator::group::{
+    CoordinatorRecord, DeleteGroup, OffsetCommit, OffsetToCommit, TopicResult, Transaction,
+};
 use ottla_link::{Clock, Grant};
 use ottla_metadata::image::LogIndex;
 use ottla_partitions::{EndMarker, Standing};
@@ -96,11 +98,9 @@ impl Node {
             transaction,
             topics: vec![(TOPIC.into(), vec![one])],
         };
-        let Ok(reply) = self.shard.submit(Command::OffsetCommit(command)) else { panic!("refused at once") };
-        let reply = tokio::time::timeout(PATIENCE, reply).await.expect("an answer");
-        let Reply::OffsetCommit(results) = reply.unwrap_or_else(Closed::into_refusal) else {
-            panic!("no answer of its kind")
-        };
+        let begun = Ok(self.shard.submit(command.clone().into()).expect("refused at once"));
+        let results =
+            command.reply(tokio::time::timeout(PATIENCE, reply_of(begun)).await.expect("an answer"));
         let [TopicResult { partitions, .. }] = &results[..] else { panic!("{results:?}") };
         partitions[0].1
     }
@@ -162,8 +162,8 @@ async fn what_was_loaded_is_not_told_before_it_is_committed() {
         let told = node.shard.query(|machine| Ok(committed(machine)));
         assert_eq!(told, Err(ErrorCode::CoordinatorLoadInProgress));
     }
-    let refused = node.shard.submit(Command::DeleteGroup { group_id: "g".into() }).err().unwrap();
-    assert_eq!(*refused, Reply::DeleteGroup(ErrorCode::CoordinatorLoadInProgress));
+    let refused = node.shard.submit(DeleteGroup { group_id: "g".into() }.into()).unwrap_err();
+    assert_eq!(refused, ErrorCode::CoordinatorLoadInProgress);
     node.replicas.apply_image(&image(1, 1, 1, (6, 2), &[1]), None);
     node.eventually(|machine| committed(machine) == Some(7)).await;
 }
@@ -215,11 +215,9 @@ async fn a_coordinator_without_a_lease_tells_no_offsets() {
     node.grant.lose_lease();
     assert_eq!(node.shard.query(|machine| Ok(committed(machine))), Err(ErrorCode::NotCoordinator));
     // An answer that needs no record: the group has nothing to delete.
-    let Ok(reply) = node.shard.submit(Command::DeleteGroup { group_id: "unknown".into() }) else {
-        panic!("refused at once")
-    };
-    let reply = reply.await.unwrap_or_else(Closed::into_refusal);
-    assert_eq!(reply, Reply::DeleteGroup(ErrorCode::NotCoordinator));
+    let begun =
+        node.shard.submit(DeleteGroup { group_id: "unknown".into() }.into()).expect("refused at once");
+    assert_eq!(reply_of(Ok(begun)).await, Err(ErrorCode::NotCoordinator));
     node.grant.renew_lease(u64::MAX);
     assert_eq!(node.shard.query(|machine| Ok(committed(machine))), Ok(Some(7)));
 }

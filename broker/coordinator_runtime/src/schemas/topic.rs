@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_link::Decided;
 use ottla_metadata::config::TopicConfig;
 use ottla_metadata::internal_topics::{SCHEMAS, schemas_topic};
 use ottla_proto::controller as proto;
@@ -88,22 +89,16 @@ impl SchemaService {
         let foundation = &self.foundation;
         let topic =
             schemas_topic(i32::try_from(foundation.image.current().brokers().count()).unwrap_or(i32::MAX));
-        let command = proto::command::Command::CreateTopics(proto::CreateTopics {
-            validate_only: false,
-            topics: vec![topic],
-        });
+        let command = proto::CreateTopics { validate_only: false, topics: vec![topic] };
         let failed =
             |why: String| Reason::LogFailed.because(format!("Cannot create the topic _schemas: {why}"));
-        let reply = foundation.controller.submit_within(command, REQUEST_TIMEOUT).await;
-        let reply = reply.map_err(|error| failed(error.to_string()))?;
-        let Some(proto::command_reply::Reply::CreateTopics(created)) = reply.reply else {
-            return Err(failed("the controller rejected it".to_owned()));
-        };
+        let decided = foundation.controller.submit(command, REQUEST_TIMEOUT).await;
+        let Decided { reply: created, index, .. } = decided.map_err(|error| failed(error.to_string()))?;
         let exists = [0, i32::from(ErrorCode::TopicAlreadyExists.code())];
         if let Some(refused) = created.topics.into_iter().find(|topic| !exists.contains(&topic.error_code)) {
             return Err(failed(refused.message));
         }
-        foundation.image.wait_for(reply.index, REQUEST_TIMEOUT).await;
+        foundation.image.wait_for(index, REQUEST_TIMEOUT).await;
         Ok(())
     }
 

@@ -245,12 +245,8 @@ impl ShareService {
             configs: configs.map(config).to_vec(),
         };
         let command = proto::CreateTopics { validate_only: false, topics: vec![topic] };
-        let command = proto::command::Command::CreateTopics(command);
-        let reply = self.foundation.controller.submit_within(command, CREATION_PATIENCE).await;
-        let reply = reply.map_err(|error| Failure::Passes(error.to_string()))?;
-        let Some(proto::command_reply::Reply::CreateTopics(created)) = reply.reply else {
-            return Err(Failure::Passes("unexpected response from the controller".to_owned()));
-        };
+        let decided = self.foundation.controller.submit(command, CREATION_PATIENCE).await;
+        let created = decided.map_err(|error| Failure::Passes(error.to_string()))?.reply;
         let code = created.topics.first().map_or(0, |topic| topic.error_code);
         let message = created.topics.first().map(|topic| topic.message.as_str());
         match ErrorCode::from_code(i16::try_from(code).unwrap_or(-1)) {

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use ottla_coordinator::share_state::{Command, ReadState, ShareKey, StateBatch};
+use ottla_link::Decided;
 use ottla_link::log_limit::LogLimit;
 use ottla_metadata::internal_topics::SHARE_GROUP_STATE;
 use ottla_partitions::ReplicaManager;
@@ -102,18 +103,14 @@ impl ShareService {
         *refused_at = None;
         let command =
             proto::CreateTopics { validate_only: false, topics: vec![self.foundation.state_topic.clone()] };
-        let command = proto::command::Command::CreateTopics(command);
-        let refusal = match self.foundation.controller.submit_within(command, CREATION_PATIENCE).await {
-            Ok(proto::CommandReply {
-                reply: Some(proto::command_reply::Reply::CreateTopics(reply)), ..
-            }) => {
+        let refusal = match self.foundation.controller.submit(command, CREATION_PATIENCE).await {
+            Ok(Decided { reply, .. }) => {
                 // Another broker may have been faster.
                 let is_there = [0, i32::from(ErrorCode::TopicAlreadyExists.code())];
                 let refused = reply.topics.into_iter().find(|topic| !is_there.contains(&topic.error_code));
                 *refused_at = refused.as_ref().map(|_| Instant::now());
                 refused.map(|topic| topic.message)
             }
-            Ok(_) => Some("unexpected response from the controller".to_owned()),
             Err(error) => Some(error.to_string()),
         };
         static NOT_CREATED: LogLimit = LogLimit::of_events();

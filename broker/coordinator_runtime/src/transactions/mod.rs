@@ -15,6 +15,7 @@ pub mod verification;
 
 use std::sync::Arc;
 
+use ottla_coordinator::Question;
 use ottla_coordinator::transaction::{
     Command, Reply, TRANSACTIONAL_IDS_BYTES_MAX, TransactionConfig, TransactionCoordinator,
     TransactionVersion,
@@ -35,6 +36,7 @@ use crate::client_memory::{ClientMemory, ShardMemory};
 use crate::groups::GroupService;
 use crate::peers::Peers;
 use crate::shard::Shard;
+use crate::shard::reply_of;
 use crate::shards::Shards;
 
 use markers::MarkerSender;
@@ -138,23 +140,27 @@ impl TransactionService {
     }
 
     /// Carries a command out and gives its reply, when that is true.
-    pub async fn submit(&self, command: Command) -> Reply {
-        self.submit_of(None, command).await
+    pub async fn submit<Q: Question<Command, Reply>>(&self, question: Q) -> Q::Reply {
+        self.submit_of(None, question).await
     }
 
     /// Likewise, for the client at an address: what the command needs in memory counts against that.
-    pub async fn submit_of(&self, client_host: Option<&str>, mut command: Command) -> Reply {
+    pub async fn submit_of<Q: Question<Command, Reply>>(
+        &self,
+        client_host: Option<&str>,
+        question: Q,
+    ) -> Q::Reply {
+        let outcome = self.carry_out(client_host, question.clone().into()).await;
+        question.reply(outcome)
+    }
+
+    async fn carry_out(&self, client_host: Option<&str>, mut command: Command) -> Result<Reply, ErrorCode> {
         let client = ShardMemory::address_of(client_host);
         for _ in 0..PRODUCER_IDS_PER_COMMAND_MAX {
-            let begun =
-                self.shard_of(command.transactional_id()).and_then(|shard| shard.submit(&command, client));
-            match begun {
-                Err(error) => return command.refusal(error),
-                Ok(reply) => match reply.await {
-                    Ok(Reply::ProducerIdNeeded) => {}
-                    Ok(reply) => return reply,
-                    Err(_) => return command.refusal(ErrorCode::NotCoordinator),
-                },
+            let begun = self.shard_of(command.transactional_id())?.submit(&command, client);
+            match reply_of(begun).await? {
+                Reply::ProducerIdNeeded => {}
+                reply => return Ok(reply),
             }
             let broker_epoch = self.foundation.grant.broker_epoch();
             match self.foundation.producer_ids.next(broker_epoch).await {
@@ -164,11 +170,11 @@ impl TransactionService {
                     if let Some(left_out) = FAILED.line(&()) {
                         tracing::warn!(%error, left_out, "cannot get a producer id");
                     }
-                    return command.refusal(ErrorCode::CoordinatorNotAvailable);
+                    return Err(ErrorCode::CoordinatorNotAvailable);
                 }
             }
         }
-        command.refusal(ErrorCode::UnknownServerError)
+        Err(ErrorCode::UnknownServerError)
     }
 
     /// Reads from the machine that coordinates a transactional id.

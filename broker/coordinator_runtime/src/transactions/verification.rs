@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use indexmap::IndexMap;
 use ottla_coordinator::group::TopicPartition;
-use ottla_coordinator::transaction::{AddPartitions, Command, Reply, TransactionVersion};
+use ottla_coordinator::transaction::{AddPartitions, TransactionVersion};
 use ottla_link::Clock;
 use ottla_metadata::internal_topics::TRANSACTION_STATE;
 use ottla_partitions::{Partition, Standing};
@@ -62,18 +62,15 @@ impl TransactionService {
                 machine.verify(transactional_id, *producer_id, *producer_epoch, partitions)
             });
         }
-        let command = Command::AddPartitions(AddPartitions {
+        let command = AddPartitions {
             transactional_id: transactional_id.clone(),
             producer_id: *producer_id,
             producer_epoch: *producer_epoch,
             client_version: TransactionVersion::V2,
             partitions: partitions.clone(),
             wait_ms_max: ADDITION_WAIT_MS_MAX,
-        });
-        match self.submit(command).await {
-            Reply::AddPartitions(error) => Ok(vec![error; partitions.len()]),
-            _ => Err(ErrorCode::UnknownServerError),
-        }
+        };
+        Ok(vec![self.submit(command).await; partitions.len()])
     }
 
     async fn ask_elsewhere(&self, question: &Question) -> Result<Vec<ErrorCode>, ErrorCode> {

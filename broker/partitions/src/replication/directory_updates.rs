@@ -115,17 +115,8 @@ async fn tell_places(manager: &ReplicaManager, client: &ControllerClient) -> boo
         broker_epoch: manager.shared().grant.broker_epoch(),
         assignments,
     };
-    let command = proto::command::Command::AssignReplicasToDirectories(command);
-    match client.submit_within(command, CHECK_PAUSE * 4).await {
-        Ok(reply) => {
-            if let Some(failure) = reply.failure.filter(|failure| failure.error_code != 0) {
-                tracing::debug!(
-                    reason = failure.message,
-                    "the controller rejected the reported replica locations"
-                );
-            }
-        }
-        Err(error) => tracing::debug!(%error, "cannot report replica locations to the controller"),
+    if let Err(error) = client.submit(command, CHECK_PAUSE * 4).await {
+        tracing::debug!(%error, "cannot report replica locations to the controller");
     }
     false
 }

@@ -8,10 +8,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_link::ControllerClient;
 use ottla_link::log_limit::LogLimit;
-use ottla_proto::controller::command::Command as Kind;
-use ottla_proto::controller::command_reply::Reply;
+use ottla_link::{ControllerClient, SubmitError};
 use ottla_proto::controller::{
     AlterPartitions, AlterPartitionsReply, AlteredPartition, IsrMember, PartitionAlteration,
 };
@@ -40,24 +38,18 @@ pub async fn run(manager: Arc<ReplicaManager>, client: Arc<ControllerClient>, st
             let command = alter_partitions(manager.shared().options.broker_id, grant.broker_epoch(), batch);
             let reply = tokio::select! {
                 () = stop.cancelled() => return,
-                reply = client.submit(command) => reply,
+                reply = client.submit(command, ControllerClient::PATIENCE) => reply,
             };
             let answers = match reply {
-                Ok(reply) => {
-                    let failure = reply.failure.map_or(0, |failure| failure.error_code);
-                    match reply.reply {
-                        Some(Reply::AlterPartitions(reply)) if failure == 0 => by_partition(reply),
-                        _ => {
-                            static REFUSED: LogLimit = LogLimit::of_troubles();
-                            if let Some(left_out) = REFUSED.line(&failure) {
-                                let error = error_of(failure).name();
-                                tracing::warn!(error, left_out, "the controller refused ISR changes");
-                            }
-                            HashMap::new()
-                        }
+                Ok(decided) => by_partition(decided.reply),
+                Err(SubmitError::Refused(code, _)) => {
+                    static REFUSED: LogLimit = LogLimit::of_troubles();
+                    if let Some(left_out) = REFUSED.line(&code.code()) {
+                        tracing::warn!(error = code.name(), left_out, "the controller refused ISR changes");
                     }
+                    HashMap::new()
                 }
-                Err(error) => {
+                Err(SubmitError::Link(error)) => {
                     tracing::debug!(%error, "the controller did not respond to proposed ISR changes; proposing them again");
                     HashMap::new()
                 }
@@ -67,7 +59,7 @@ pub async fn run(manager: Arc<ReplicaManager>, client: Arc<ControllerClient>, st
     }
 }
 
-fn alter_partitions(broker_id: i32, broker_epoch: i64, batch: &[IsrProposal]) -> Kind {
+fn alter_partitions(broker_id: i32, broker_epoch: i64, batch: &[IsrProposal]) -> AlterPartitions {
     let partitions = batch
         .iter()
         .map(|proposal| PartitionAlteration {
@@ -87,7 +79,7 @@ fn alter_partitions(broker_id: i32, broker_epoch: i64, batch: &[IsrProposal]) ->
             recovering: false,
         })
         .collect();
-    Kind::AlterPartitions(AlterPartitions { broker_id, broker_epoch, partitions })
+    AlterPartitions { broker_id, broker_epoch, partitions }
 }
 
 fn by_partition(reply: AlterPartitionsReply) -> HashMap<PartitionId, AlteredPartition> {
@@ -184,9 +176,7 @@ mod tests {
             leader_epoch: 3,
             partition_epoch: 8,
         };
-        let Kind::AlterPartitions(command) = alter_partitions(1, 77, &[proposal]) else {
-            panic!("another command")
-        };
+        let command = alter_partitions(1, 77, &[proposal]);
         let epochs: Vec<i64> = command.partitions[0].isr.iter().map(|member| member.broker_epoch).collect();
         assert_eq!(epochs, [77, 40]);
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_link::ControllerClient;
+use ottla_link::{ControllerClient, SubmitError};
 use ottla_proto::controller as proto;
 use ottla_wire::error_code::ErrorCode;
 use tokio::sync::watch;
@@ -58,21 +58,8 @@ async fn tell(manager: &ReplicaManager, client: &ControllerClient, part: &[Parti
     let broker_id = manager.shared().options.broker_id;
     let broker_epoch = manager.shared().grant.broker_epoch();
     let command = proto::ReportLogs { broker_id, broker_epoch, logs };
-    match client.submit(proto::command::Command::ReportLogs(command)).await {
-        Ok(reply) => match reply.failure.filter(|failure| failure.error_code != 0) {
-            None => true,
-            Some(failure) => {
-                tracing::debug!(
-                    reason = failure.message,
-                    "the controller rejected the report on this broker's logs"
-                );
-                // A controller of older software asks for nothing.
-                failure.error_code == i32::from(ErrorCode::InvalidRequest.code())
-            }
-        },
-        Err(error) => {
-            tracing::debug!(%error, "cannot send the report on this broker's logs to the controller");
-            false
-        }
-    }
+    let Err(error) = client.submit(command, ControllerClient::PATIENCE).await else { return true };
+    tracing::debug!(%error, "cannot send the report on this broker's logs to the controller");
+    // A controller of an older version does not need the report.
+    matches!(error, SubmitError::Refused(ErrorCode::InvalidRequest, _))
 }

@@ -33,7 +33,7 @@ fn a_group_that_is_being_deleted_is_gone_and_back_if_the_log_does_not_take_it() 
     let mut h = harness();
     h.commit_simple("g", &[("t", 0, 1)]);
     h.held = true;
-    let token = h.send(Command::DeleteGroup { group_id: text("g") });
+    let token = h.send(Command::DeleteGroup(DeleteGroup { group_id: text("g") }));
     assert_eq!((h.state("g"), h.waits(token)), (GroupState::Dead, true));
     assert_eq!(h.delete("g"), ErrorCode::GroupIdNotFound);
     h.fail(ErrorCode::NotEnoughReplicas);
@@ -47,7 +47,7 @@ fn a_deletion_that_the_log_took_in_part_can_be_repeated() {
     let mut h = harness();
     h.commit_simple("g", &[("t", 0, 1)]);
     h.held = true;
-    let token = h.send(Command::DeleteGroup { group_id: text("g") });
+    let token = h.send(Command::DeleteGroup(DeleteGroup { group_id: text("g") }));
     h.fail(ErrorCode::NotEnoughReplicas);
     h.commit();
     assert_eq!((h.waits(token), h.state("g"), h.fetched("g").len()), (false, GroupState::Empty, 1));
@@ -61,7 +61,7 @@ fn a_group_that_begins_while_the_old_one_is_deleted_is_a_new_one() {
     let (ids, _) = h.form("g", 1);
     h.leave("g", &[(&ids[0], None)]);
     h.held = true;
-    h.send(Command::DeleteGroup { group_id: text("g") });
+    h.send(Command::DeleteGroup(DeleteGroup { group_id: text("g") }));
     let token = h.join("g", "");
     assert_eq!(h.joined(token).generation_id, 1);
     h.commit();

@@ -57,7 +57,7 @@ fn everyone_who_waits_is_sent_to_the_new_coordinator() {
     let sync = h.sync("syncing", &id, 1, &[&id]);
     let command = commit_command("simple", &[("t", 0, 1)]);
     let commit = h.send(Command::OffsetCommit(command));
-    let delete = h.send(Command::DeleteGroup { group_id: text("simple") });
+    let delete = h.send(Command::DeleteGroup(DeleteGroup { group_id: text("simple") }));
     h.fail_over();
     assert_eq!(h.joined(join).error, ErrorCode::NotCoordinator);
     assert_eq!(h.synced(sync).error, ErrorCode::NotCoordinator);

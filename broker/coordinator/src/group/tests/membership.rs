@@ -516,7 +516,12 @@ fn nothing_is_answered_but_refusals_before_it_leads() {
     let mut machine = GroupCoordinator::new(config());
     let mut effects = Effects::default();
     let now = Now { monotonic_ms: 0, wall_ms: 0 };
-    machine.step(now, RequestToken(1), Command::DeleteGroup { group_id: text("g") }, &mut effects);
+    machine.step(
+        now,
+        RequestToken(1),
+        Command::DeleteGroup(DeleteGroup { group_id: text("g") }),
+        &mut effects,
+    );
     assert_eq!(effects.replies, [(RequestToken(1), Reply::DeleteGroup(ErrorCode::NotCoordinator))]);
     assert_eq!(machine.describe("g"), Err(ErrorCode::NotCoordinator));
     assert_eq!(machine.fetch_offsets(&text("g"), None, false), Err(ErrorCode::NotCoordinator));

@@ -317,7 +317,7 @@ impl Harness {
     }
 
     pub(super) fn delete(&mut self, group: &str) -> ErrorCode {
-        match self.call(Command::DeleteGroup { group_id: text(group) }) {
+        match self.call(Command::DeleteGroup(DeleteGroup { group_id: text(group) })) {
             Reply::DeleteGroup(error) => error,
             other => panic!("{other:?}"),
         }

@@ -68,7 +68,7 @@ fn a_commit_that_is_late_is_refused_and_counts_once_it_is_committed() {
     assert_eq!(errors_of(h.answer(commit)), [ErrorCode::CoordinatorNotAvailable]);
     h.time_out();
     assert_eq!(h.fetched("g"), []);
-    let delete = h.send(Command::DeleteGroup { group_id: text("g") });
+    let delete = h.send(Command::DeleteGroup(DeleteGroup { group_id: text("g") }));
     h.commit();
     assert_eq!(h.answer(delete), Reply::DeleteGroup(ErrorCode::None));
     assert_eq!((h.fetched("g"), h.listed()), (vec![], vec![]), "the deletion covers what was late");
@@ -79,7 +79,7 @@ fn a_deletion_that_is_late_takes_place_when_it_is_committed() {
     let mut h = Harness::new(config());
     h.commit_simple("g", &[("t", 0, 5)]);
     h.held = true;
-    let delete = h.send(Command::DeleteGroup { group_id: text("g") });
+    let delete = h.send(Command::DeleteGroup(DeleteGroup { group_id: text("g") }));
     h.time_out();
     assert_eq!(h.answer(delete), Reply::DeleteGroup(ErrorCode::CoordinatorNotAvailable));
     h.commit();
@@ -275,7 +275,7 @@ fn a_deletion_covers_commits_on_their_way() {
     h.held = true;
     let command = commit_command("g", &[("t", 0, 1)]);
     let commit = h.send(Command::OffsetCommit(command));
-    let deletion = h.send(Command::DeleteGroup { group_id: text("g") });
+    let deletion = h.send(Command::DeleteGroup(DeleteGroup { group_id: text("g") }));
     assert!(h.waits(commit) && h.waits(deletion));
     h.commit();
     assert_eq!(h.answer(deletion), Reply::DeleteGroup(ErrorCode::None));
@@ -312,7 +312,7 @@ fn new_offsets_need_memory_and_known_ones_go_on() {
     h.machine.set_offsets_bytes_left(2 * of_one);
     assert_eq!(h.commit_simple("new", &[("t", 0, 1)]), [ErrorCode::None]);
     for group in ["g", "new"] {
-        h.call(Command::DeleteGroup { group_id: text(group) });
+        h.call(Command::DeleteGroup(DeleteGroup { group_id: text(group) }));
     }
     assert_eq!(h.machine.durable().memory_bytes(), 0);
 }

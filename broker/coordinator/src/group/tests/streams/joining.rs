@@ -245,7 +245,7 @@ fn a_name_belongs_to_one_kind_of_group_while_it_has_members() {
         ("streams", "streams", "Stable")
     );
     assert_eq!(
-        h.call(Command::DeleteGroup { group_id: text("g") }),
+        h.call(Command::DeleteGroup(DeleteGroup { group_id: text("g") })),
         Reply::DeleteGroup(ErrorCode::NonEmptyGroup)
     );
     one.leave(&mut h);
@@ -258,7 +258,10 @@ fn a_name_belongs_to_one_kind_of_group_while_it_has_members() {
     assert_eq!(one.join(&mut h).error, ErrorCode::None);
     h.assert_replayed();
     one.leave(&mut h);
-    assert_eq!(h.call(Command::DeleteGroup { group_id: text("g") }), Reply::DeleteGroup(ErrorCode::None));
+    assert_eq!(
+        h.call(Command::DeleteGroup(DeleteGroup { group_id: text("g") })),
+        Reply::DeleteGroup(ErrorCode::None)
+    );
     h.assert_replayed();
     assert_eq!(h.machine.durable().groups_count(), 0);
 }
