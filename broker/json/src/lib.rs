@@ -30,6 +30,39 @@ pub fn from_str<'a, T: Deserialize<'a>>(text: &'a str) -> serde_json::Result<T> 
     from_slice(text.as_bytes())
 }
 
+/// Follows JSON byte by byte to tell strings from the rest.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub enum Lexer {
+    /// Between strings.
+    #[default]
+    Outside,
+    /// After an opening quote.
+    InString,
+    /// In a string, before an escaped byte.
+    AfterBackslash,
+}
+
+impl Lexer {
+    /// Takes the next byte, and says whether it belongs to a string or its quotes.
+    pub fn is_quoted(&mut self, byte: u8) -> bool {
+        *self = match (*self, byte) {
+            (Self::Outside, b'"') => Self::InString,
+            (Self::Outside, _) => return false,
+            (Self::InString, b'"') => Self::Outside,
+            (Self::InString, b'\\') => Self::AfterBackslash,
+            _ => Self::InString,
+        };
+        true
+    }
+}
+
+/// The same JSON without white space. Numbers keep all their digits, which they would not in a `Value`.
+pub fn compact(json: &[u8]) -> Vec<u8> {
+    let (mut lexer, mut bytes) = (Lexer::default(), json.to_vec());
+    bytes.retain(|byte| lexer.is_quoted(*byte) || !byte.is_ascii_whitespace());
+    bytes
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::Value;
@@ -57,6 +90,12 @@ mod tests {
             }
         }
         assert!(files > 100, "the sources were not found");
+    }
+
+    #[test]
+    fn compacting_keeps_strings_and_digits() {
+        let json = br#"{ "a \" \\" : [ 1.10, 123456789012345678901234567890 ] }"#;
+        assert_eq!(compact(json), br#"{"a \" \\":[1.10,123456789012345678901234567890]}"#);
     }
 
     #[test]

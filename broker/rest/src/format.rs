@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 
 use crate::client::Client;
 use crate::error::{Code, Result};
-use crate::json;
+use crate::limits::TREE_TEXT_BYTES_MAX;
 
 /// Writes padding, and reads with or without it.
 pub(crate) const BASE64: GeneralPurpose = GeneralPurpose::new(
@@ -134,14 +134,20 @@ impl Encoder {
             Self::Binary => string()
                 .and_then(|text| BASE64.decode(text).ok())
                 .ok_or_else(|| Code::INVALID_PAYLOAD.because("binary data must be a base64 string"))?,
-            Self::Json => json::compact(data),
+            // A key has one partition, however it was formatted.
+            Self::Json => ottla_json::compact(data.get().as_bytes()),
             Self::String => string()
                 .ok_or_else(|| Code::INVALID_PAYLOAD.because("the data must be a string"))?
                 .into_bytes(),
             Self::Schema { id, .. } => {
+                if data.get().len() > TREE_TEXT_BYTES_MAX {
+                    return Err(Code::TOO_LARGE.because(format!(
+                        "a key or value with a schema must not exceed {TREE_TEXT_BYTES_MAX} bytes of JSON"
+                    )));
+                }
                 let schema = schemas.parsed(SchemaMark::Id(*id), budget)?;
                 let mut bytes = framing::prefix(*id).to_vec();
-                schema.encode(&json::tree(data)?, &mut bytes, budget).map_err(|error| {
+                schema.encode_json(data, &mut bytes, budget).map_err(|error| {
                     Code::SCHEMA_MISMATCH.because(format!("the data does not match schema {id}: {error}"))
                 })?;
                 bytes
@@ -158,7 +164,7 @@ mod tests {
     #[test]
     fn each_format_makes_its_bytes() {
         let encode = |encoder: &Encoder, text: &str| {
-            encoder.encode(json::parse(text.as_bytes()).unwrap(), &"\"long\"", &mut Budget::default())
+            encoder.encode(serde_json::from_str(text).unwrap(), &"\"long\"", &mut Budget::default())
         };
         let avro = Encoder::Schema { id: 7, schema_type: SchemaType::Avro };
         assert_eq!(encode(&Encoder::Binary, "\"aGk\"").unwrap(), "hi");
@@ -167,5 +173,18 @@ mod tests {
         assert_eq!(*encode(&avro, "1").unwrap(), [0, 0, 0, 0, 7, 2]);
         assert_eq!(encode(&avro, "\"hi\"").unwrap_err().code, Code::SCHEMA_MISMATCH);
         assert_eq!(encode(&Encoder::Binary, "\"!\"").unwrap_err().code, Code::INVALID_PAYLOAD);
+    }
+
+    #[test]
+    fn trees_are_limited_in_size_and_depth() {
+        let encoder = Encoder::Schema { id: 7, schema_type: SchemaType::Avro };
+        let schema = r#"{"type": "map", "values": "string"}"#;
+        let encode =
+            |text: &str| encoder.encode(serde_json::from_str(text).unwrap(), &schema, &mut Budget::default());
+        let status = |text: &str| encode(text).unwrap_err().status();
+        assert_eq!(status(&format!("\"{}\"", "x".repeat(TREE_TEXT_BYTES_MAX))), 413);
+        assert_eq!(status(&("[".repeat(100_000) + &"]".repeat(100_000))), 422);
+        assert_eq!(status(r#"{"\u0024serde_json::private::RawValue": "{}"}"#), 422);
+        assert!(encode(r#"{"$ref": "\n"}"#).is_ok());
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use serde_json::Value;
+use serde_json::value::{RawValue, to_raw_value};
 
 use crate::avro::AvroSchema;
 use crate::json::JsonSchema;
@@ -129,18 +130,52 @@ impl Schema {
         }
     }
 
-    /// Appends all that follows [`crate::framing::prefix`] in a record that holds `value`.
-    /// After an error `out` is as it was.
-    pub fn encode(&self, value: &Value, out: &mut Vec<u8>, budget: &mut Budget) -> Result<(), SchemaError> {
+    /// Appends all that follows [`crate::framing::prefix`] in a record that holds `json`. After an error `out` is as it was.
+    ///
+    /// It takes text because a tree rounds numbers, and a record with a JSON schema must keep their digits.
+    pub fn encode_json(
+        &self,
+        json: &RawValue,
+        out: &mut Vec<u8>,
+        budget: &mut Budget,
+    ) -> Result<(), SchemaError> {
+        let length_before = out.len();
+        self.encode(&ottla_json::from_str(json.get()).map_err(mismatch)?, out, budget)?;
+        if self.schema_type() == SchemaType::Json {
+            out.truncate(length_before);
+            out.extend(ottla_json::compact(json.get().as_bytes()));
+        }
+        Ok(())
+    }
+
+    /// The reverse of [`Self::encode_json`], without white space. The budget also bounds the memory of the result.
+    pub fn decode_json(&self, bytes: &[u8], budget: &mut Budget) -> Result<Box<RawValue>, SchemaError> {
+        let value = self.decode(bytes, budget)?;
+        match self.schema_type() {
+            SchemaType::Json => ottla_json::from_slice(&ottla_json::compact(bytes)),
+            SchemaType::Avro | SchemaType::Protobuf => to_raw_value(&value),
+        }
+        .map_err(mismatch)
+    }
+
+    pub(crate) fn encode(
+        &self,
+        value: &Value,
+        out: &mut Vec<u8>,
+        budget: &mut Budget,
+    ) -> Result<(), SchemaError> {
         let length_before = out.len();
         with_any_type!(self, parsed => parsed.encode(value, out, budget))
             .inspect_err(|_| out.truncate(length_before))
     }
 
-    /// The reverse of [`Self::encode`]. The budget also bounds the memory of the result.
-    pub fn decode(&self, bytes: &[u8], budget: &mut Budget) -> Result<Value, SchemaError> {
+    pub(crate) fn decode(&self, bytes: &[u8], budget: &mut Budget) -> Result<Value, SchemaError> {
         with_any_type!(self, parsed => parsed.decode(bytes, budget))
     }
+}
+
+fn mismatch(error: serde_json::Error) -> SchemaError {
+    SchemaError::Mismatch(error.to_string())
 }
 
 #[cfg(test)]
@@ -153,6 +188,16 @@ mod tests {
             .map(|schema_type| Schema::parse(schema_type, r#"{"type":"string"}"#, &[]).unwrap());
         let problems = avro.problems_reading(&json, Policy::Lenient, &mut Budget::default()).unwrap();
         assert_eq!(problems, ["a schema of type AVRO cannot read data written with one of type JSON"]);
+    }
+
+    #[test]
+    fn numbers_in_json_records_keep_their_digits() {
+        let schema = Schema::parse(SchemaType::Json, r#"{"type":"array"}"#, &[]).unwrap();
+        let text = "[ 12345678901234567.89,\n18446744073709551617, 10.50 ]";
+        let (mut out, exact) = (vec![7], "[12345678901234567.89,18446744073709551617,10.50]");
+        schema.encode_json(serde_json::from_str(text).unwrap(), &mut out, &mut Budget::default()).unwrap();
+        assert_eq!((out[0], &out[1..]), (7, exact.as_bytes()));
+        assert_eq!(schema.decode_json(text.as_bytes(), &mut Budget::default()).unwrap().get(), exact);
     }
 
     #[test]

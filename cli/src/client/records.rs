@@ -1,9 +1,13 @@
 //! Records as JSON, one object per line, in the same format for `produce --json` and `consume --json`. Bytes that are not UTF-8
 //! are written as `{"base64": "…"}`, so that nothing is lost.
 
+use std::collections::BTreeMap;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use serde::Serialize;
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 /// Bytes that a record takes beside its key, value and headers, about.
@@ -52,15 +56,24 @@ impl NewRecord {
     /// Reads `{"key", "value", "headers", "partition", "timestamp_ms"}`; all may be absent, and what `consume` adds to them
     /// (`topic`, `offset`) is passed over, so that what one cluster gave another can take.
     pub(crate) fn from_json(line: &str, typed: Typed) -> Result<Self, String> {
-        let value: Value = ottla_json::from_str(line).map_err(|error| format!("not valid JSON: {error}"))?;
-        let Value::Object(fields) = value else { return Err("not a JSON object".to_owned()) };
+        let not_json = |error| format!("not valid JSON: {error}");
+        let line: &RawValue = ottla_json::from_str(line).map_err(not_json)?;
+        let fields: BTreeMap<String, &RawValue> =
+            ottla_json::from_str(line.get()).map_err(|_| "not a JSON object")?;
         let mut record = Self::default();
-        for (name, value) in fields {
+        for (name, text) in fields {
+            let value: Value = ottla_json::from_str(text.get()).map_err(not_json)?;
+            // From the text, because `value` has rounded its numbers.
+            let content = |is_typed: bool| match &value {
+                Value::Null => Ok(None),
+                value if is_typed || is_own_text(value) => {
+                    Ok(Some(ottla_json::compact(text.get().as_bytes()).into()))
+                }
+                value => field(value),
+            };
             match name.as_str() {
-                "key" if typed.key => record.key = json_text(&value),
-                "value" if typed.value => record.value = json_text(&value),
-                "key" => record.key = field(&value)?,
-                "value" => record.value = field(&value)?,
+                "key" => record.key = content(typed.key)?,
+                "value" => record.value = content(typed.value)?,
                 "headers" => record.headers = headers(&value)?,
                 "partition" => {
                     let number = whole(&name, &value)?;
@@ -82,23 +95,44 @@ impl NewRecord {
     }
 }
 
+/// One line of `consume --json`.
+#[derive(Serialize)]
+pub(crate) struct Line<'a> {
+    topic: &'a str,
+    partition: i32,
+    offset: i64,
+    timestamp_ms: i64,
+    key: Content,
+    value: Content,
+    headers: Vec<[Value; 2]>,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Content {
+    Plain(Value),
+    Decoded(Box<RawValue>),
+}
+
 impl Consumed {
-    /// One line of `consume --json`.
-    pub(crate) fn to_json(&self) -> Value {
-        let headers: Vec<Value> = self
-            .headers
-            .iter()
-            .map(|(key, value)| json!([shown(Some(key)), shown(value.as_ref())]))
-            .collect();
-        json!({
-            "topic": &*self.topic,
-            "partition": self.partition,
-            "offset": self.offset,
-            "timestamp_ms": self.timestamp_ms,
-            "key": shown(self.key.as_ref()),
-            "value": shown(self.value.as_ref()),
-            "headers": headers,
-        })
+    /// `key` and `value`: as a schema has decoded them.
+    pub(crate) fn to_json(&self, key: Option<Box<RawValue>>, value: Option<Box<RawValue>>) -> Line<'_> {
+        let content = |decoded: Option<_>, bytes| {
+            decoded.map_or_else(|| Content::Plain(shown(bytes)), Content::Decoded)
+        };
+        Line {
+            topic: &self.topic,
+            partition: self.partition,
+            offset: self.offset,
+            timestamp_ms: self.timestamp_ms,
+            key: content(key, self.key.as_ref()),
+            value: content(value, self.value.as_ref()),
+            headers: self
+                .headers
+                .iter()
+                .map(|(key, value)| [shown(Some(key)), shown(value.as_ref())])
+                .collect(),
+        }
     }
 }
 
@@ -110,22 +144,24 @@ fn shown(bytes: Option<&Bytes>) -> Value {
     }
 }
 
-/// A string, null, `{"base64": …}`; any other JSON is taken as its own text, since that is what one means by a JSON value.
+/// JSON other than null, a string or `{"base64": …}` is stored as its own text, since that is what one means by a JSON value.
+fn is_own_text(value: &Value) -> bool {
+    let is_base64 =
+        value.as_object().is_some_and(|fields| fields.len() == 1 && fields.contains_key("base64"));
+    !(value.is_null() || value.is_string() || is_base64)
+}
+
 fn field(value: &Value) -> Result<Option<Bytes>, String> {
     match value {
         Value::Null => Ok(None),
-        Value::String(text) => Ok(Some(Bytes::from(text.clone().into_bytes()))),
-        Value::Object(fields) if fields.len() == 1 && fields.contains_key("base64") => {
-            let text = fields["base64"].as_str().ok_or("base64 must be a string")?;
+        Value::String(text) => Ok(Some(Bytes::from(text.clone()))),
+        other if is_own_text(other) => Ok(Some(Bytes::from(other.to_string()))),
+        other => {
+            let text = other["base64"].as_str().ok_or("base64 must be a string")?;
             let bytes = STANDARD.decode(text).map_err(|error| format!("base64: {error}"))?;
             Ok(Some(bytes.into()))
         }
-        other => Ok(Some(Bytes::from(other.to_string().into_bytes()))),
     }
-}
-
-fn json_text(value: &Value) -> Option<Bytes> {
-    (!value.is_null()).then(|| value.to_string().into())
 }
 
 fn whole(name: &str, value: &Value) -> Result<Option<i64>, String> {
@@ -171,10 +207,27 @@ mod tests {
         }
     }
 
+    fn line(record: &Consumed) -> String {
+        serde_json::to_string(&record.to_json(None, None)).unwrap()
+    }
+
+    #[test]
+    fn numbers_keep_their_digits() {
+        let numbers = "[12345678901234567.89,18446744073709551617]";
+        let decoded = RawValue::from_string(numbers.to_owned()).ok();
+        let line = serde_json::to_string(&consumed().to_json(None, decoded)).unwrap();
+        for value in [false, true] {
+            assert_eq!(
+                NewRecord::from_json(&line, Typed { key: false, value }).unwrap().value.unwrap(),
+                numbers
+            );
+        }
+    }
+
     #[test]
     fn a_record_is_one_object_with_the_promised_keys() {
         assert_eq!(
-            consumed().to_json().to_string(),
+            line(&consumed()),
             "{\"topic\":\"orders\",\"partition\":1,\"offset\":42,\"timestamp_ms\":1700000000000,\"key\":\"k\",\
              \"value\":null,\"headers\":[[\"h\",{\"base64\":\"/w==\"}],[\"h\",null]]}"
         );
@@ -183,7 +236,7 @@ mod tests {
     #[test]
     fn what_was_read_can_be_written_again() {
         let read = consumed();
-        let record = NewRecord::from_json(&read.to_json().to_string(), Typed::default()).unwrap();
+        let record = NewRecord::from_json(&line(&read), Typed::default()).unwrap();
         assert_eq!((record.key, record.value, record.headers), (read.key, read.value, read.headers));
         assert_eq!((record.partition, record.timestamp_ms), (Some(1), Some(read.timestamp_ms)));
     }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use ottla_schema::framing::{self, SchemaMark};
 use ottla_schema::{Budget, Schema};
 use serde_json::Value;
+use serde_json::value::RawValue;
 use uuid::Uuid;
 
 use super::shapes::Definition;
@@ -21,8 +22,8 @@ const REMEMBERED_MAX: usize = 10_000;
 /// A record's key and value as JSON, where they could be decoded.
 #[derive(Debug, Default)]
 pub(crate) struct Decoded {
-    pub(crate) key: Option<Value>,
-    pub(crate) value: Option<Value>,
+    pub(crate) key: Option<Box<RawValue>>,
+    pub(crate) value: Option<Box<RawValue>>,
 }
 
 /// A mark, and the subject that tells which context an id is from.
@@ -61,7 +62,7 @@ impl<'a> Decoder<'a> {
         side: &str,
         field: Option<&Bytes>,
         header_name: &str,
-    ) -> Result<Option<Result<Value, String>>, Failure> {
+    ) -> Result<Option<Result<Box<RawValue>, String>>, Failure> {
         let header = record.headers.iter().rfind(|(name, _)| name == header_name);
         let header = header.and_then(|(_, value)| value.as_deref());
         let Some(field) = field else { return Ok(None) };
@@ -71,7 +72,7 @@ impl<'a> Decoder<'a> {
         self.remember(&named).await?;
         Ok(self.schemas.get(&named).map(|schema| {
             let schema = schema.as_ref().map_err(String::clone)?;
-            schema.decode(payload, &mut Budget::default()).map_err(|error| error.to_string())
+            schema.decode_json(payload, &mut Budget::default()).map_err(|error| error.to_string())
         }))
     }
 

@@ -95,7 +95,7 @@ impl Chosen {
         let value = ottla_json::from_slice(text).map_err(|error| format!("is not valid JSON: {error}"))?;
         let mut bytes = framing::prefix(self.id).to_vec();
         self.schema
-            .encode(&value, &mut bytes, &mut Budget::default())
+            .encode_json(value, &mut bytes, &mut Budget::default())
             .map_err(|error| format!("does not match {}: {error}", self.name))?;
         Ok(bytes.into())
     }

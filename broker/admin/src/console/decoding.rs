@@ -60,12 +60,12 @@ impl Encoded {
         let decoded = schema.map_err(str::to_owned).and_then(|schema| {
             field["schema"]["type"] = schema.schema_type().name().into();
             let payload = self.payload.as_ref().ok_or("it is too large for this response")?;
-            schema.decode(payload, &mut budget).map_err(|error| error.to_string())
+            schema.decode_json(payload, &mut budget).map_err(|error| error.to_string())
         });
         match decoded {
             // As text, because JavaScript would round large numbers.
             Ok(value) => {
-                let text = value.to_string();
+                let text = value.get();
                 let shown = (0..=shown_bytes.min(text.len())).rev().find_map(|end| text.get(..end));
                 field["decoded"] = json!({ "text": shown, "cut": text.len() > shown_bytes });
             }

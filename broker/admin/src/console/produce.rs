@@ -91,7 +91,7 @@ async fn bytes_of(
             let mut bytes = framing::prefix(latest.id).to_vec();
             let encode = || {
                 let schema = context.schemas.parsed(mark, &mut Budget::default());
-                schema.map(|schema| schema.encode(&value, &mut bytes, &mut Budget::new(ENCODE_STEPS_MAX)))
+                schema.map(|schema| schema.encode_json(value, &mut bytes, &mut Budget::new(ENCODE_STEPS_MAX)))
             };
             let encoded = console.compute(encode).await?;
             encoded.map_err(|error| {

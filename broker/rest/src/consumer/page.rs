@@ -293,7 +293,7 @@ fn write_field(
         (Some(bytes), Format::Schema(_)) => {
             let (mark, payload) = framing::split(bytes).ok_or_else(|| wrong(&"it has no schema ID"))?;
             let schema = schemas.parsed(mark, &mut Budget::default())?;
-            let value = schema.decode(payload, &mut Budget::new(DECODE_STEPS_MAX));
+            let value = schema.decode_json(payload, &mut Budget::new(DECODE_STEPS_MAX));
             json::write(&value.map_err(|error| wrong(&error))?, out);
         }
     }

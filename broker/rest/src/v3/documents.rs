@@ -1,9 +1,9 @@
 //! Splits a stream into JSON objects. It looks at each byte once, however small the chunks are in which they arrive.
 
 use bytes::Bytes;
+use ottla_json::Lexer;
 
 use crate::error::{Code, Result};
-use crate::json::Lexer;
 use crate::limits::BODY_BYTES_MAX;
 
 #[derive(Default)]

@@ -4,6 +4,7 @@
 //! only when a text has to be matched, and both are paid in advance by an estimate of its size.
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::str::Chars;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -24,6 +25,8 @@ const STEPS_PER_BACKTRACKING_MATCH: usize = 20_000;
 /// The states that a class like `[^a]` takes in UTF-8, and those of one like `\p{L}`.
 const STATES_PER_CLASS: usize = 10;
 const STATES_PER_UNICODE_CLASS: usize = 2_000;
+/// A class that is repeated, as in `[\p{L} ]{1,50}`, is written out up to so many states. Above that, the engine counts in a loop.
+const MAX_REPEATED_STATES: usize = 2_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Patterns(Mutex<Kept>);
@@ -70,8 +73,8 @@ impl Patterns {
         let steps =
             estimate.size.states.saturating_mul(STEPS_PER_STATE).saturating_add(STEPS_PER_COMPILATION);
         budget.spend(steps)?;
-        let engine =
-            Java::new(&format!("(?s:.*?)(?:{pattern})(?s:.*)")).map_err(|reason| unusable(&reason))?;
+        let engine = Java::new(&format!("(?s:.*?)(?:{})(?s:.*)", estimate.with_loops(pattern)))
+            .map_err(|reason| unusable(&reason))?;
         let compiled = Arc::new((engine, estimate));
         let mut kept = kept();
         if steps <= MAX_KEPT_STEPS - kept.steps
@@ -112,6 +115,8 @@ impl Size {
 struct Estimate {
     size: Size,
     backtracks: bool,
+    /// Where the classes are that the engine must repeat in a loop.
+    loops: Vec<Range<usize>>,
 }
 
 impl Estimate {
@@ -119,9 +124,12 @@ impl Estimate {
         let mut backtracks = ["(?=", "(?!", "(?<=", "(?<!", "(?>", "*+", "++", "?+", "}+"]
             .iter()
             .any(|sign| pattern.contains(sign));
-        let (mut size, mut last, mut outer) = (Size::single(1), None, Vec::new());
+        let (mut size, mut last, mut outer) = (Size::single(1), None::<Size>, Vec::new());
         let mut characters = pattern.chars();
+        let (mut loops, mut last_class) = (Vec::new(), None);
         while let Some(character) = characters.next() {
+            let start = pattern.len() - characters.as_str().len() - character.len_utf8();
+            let class_before = last_class.take();
             let piece = match character {
                 '(' => {
                     outer.push(std::mem::replace(&mut size, Size::single(1)));
@@ -131,7 +139,18 @@ impl Estimate {
                 ')' => std::mem::replace(&mut size, outer.pop()?),
                 '*' | '+' if last.is_none() => return None,
                 '{' => {
-                    size.grow(last.unwrap_or_default(), repetitions(characters.as_str()));
+                    let (repeated, (least, most)) =
+                        (last.unwrap_or_default(), repetitions(characters.as_str()));
+                    match class_before
+                        .filter(|_| most > 1 && repeated.states.saturating_mul(most) > MAX_REPEATED_STATES)
+                    {
+                        // The engine limits how often it goes back, and with that all rounds but the first `least`.
+                        Some(class) => {
+                            loops.push(class);
+                            size.positions = size.positions.saturating_add(least);
+                        }
+                        None => size.grow(repeated, most),
+                    }
                     Size::single(1)
                 }
                 '[' => Size::single(class_states(&mut characters)?),
@@ -144,15 +163,36 @@ impl Estimate {
             };
             size.grow(piece, 1);
             last = Some(piece);
+            let end = pattern.len() - characters.as_str().len();
+            last_class = is_class(&pattern[start..end]).then_some(start..end);
         }
-        outer.is_empty().then_some(Self { size, backtracks })
+        outer.is_empty().then_some(Self { size, backtracks: backtracks || !loops.is_empty(), loops })
+    }
+
+    /// Puts each class of a loop into an atomic group. That matches the same character, but the engine cannot write it out.
+    fn with_loops(&self, pattern: &str) -> String {
+        let (mut changed, mut done) = (String::new(), 0);
+        for class in &self.loops {
+            changed.extend([&pattern[done..class.start], "(?>", &pattern[class.clone()], ")"]);
+            done = class.end;
+        }
+        changed + &pattern[done..]
     }
 }
 
-/// The larger count of the `2,5}` that `rest` begins with.
-fn repetitions(rest: &str) -> usize {
+/// Whether a piece of a pattern stands for one character out of many.
+fn is_class(piece: &str) -> bool {
+    piece.starts_with(['.', '['])
+        || piece
+            .strip_prefix('\\')
+            .is_some_and(|rest| rest.starts_with(['d', 'D', 's', 'S', 'w', 'W', 'p', 'P']))
+}
+
+/// The smaller and the larger count of the `2,5}` that `rest` begins with.
+fn repetitions(rest: &str) -> (usize, usize) {
     let counts = rest.split(|character| !matches!(character, '0'..='9' | ',')).next().unwrap_or_default();
-    counts.split(',').filter_map(|count| count.parse().ok()).max().unwrap_or(0)
+    let counts = || counts.split(',').filter_map(|count| count.parse().ok());
+    (counts().min().unwrap_or(0), counts().max().unwrap_or(0))
 }
 
 /// Reads what follows a backslash.
@@ -209,6 +249,20 @@ mod tests {
                 "{pattern}"
             );
         }
+    }
+
+    #[test]
+    fn a_class_can_be_repeated_thousands_of_times() {
+        for (class, most) in
+            [(r"[\p{L} ]", 50), ("[^<>]", 1_000), (r"\S", 1_024), (".", 65_535), (r"\pL", 128)]
+        {
+            let pattern = format!("^é{class}{{2,{most}}}$");
+            let found =
+                [1, 2, most.min(2_000)].map(|length| is_found(&pattern, &format!("é{}", "ä".repeat(length))));
+            assert_eq!(found, [Ok(false), Ok(true), Ok(true)], "{pattern}");
+        }
+        assert_eq!(is_found(r"^\p{L}{1,50}$", &"a".repeat(51)), Ok(false));
+        assert_eq!(is_found(r"^\p{L}{1,50}b$", "aab"), Ok(true), "the loop gives characters back");
     }
 
     #[test]

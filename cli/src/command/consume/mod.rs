@@ -311,13 +311,7 @@ impl Sink<'_> {
 
     fn write(&mut self, record: &Consumed, Decoded { key, value }: Decoded) -> io::Result<()> {
         if self.json {
-            let mut shown = record.to_json();
-            for (name, decoded) in [("key", key), ("value", value)] {
-                if let Some(decoded) = decoded {
-                    shown[name] = decoded;
-                }
-            }
-            serde_json::to_writer(&mut self.out, &shown)?;
+            serde_json::to_writer(&mut self.out, &record.to_json(key, value))?;
             return self.out.write_all(b"\n");
         }
         if key.is_none() && value.is_none() {

@@ -8,7 +8,7 @@ use anyhow::Context;
 use bytes::Bytes;
 use ottla_wire::records::{Batch, BatchHeader, TimestampType};
 use serde::Serialize;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::client::records::Consumed;
 
@@ -179,7 +179,7 @@ fn records(batch: &Batch, position: u64, problems: &mut Vec<String>) -> Vec<Valu
                     value: record.value,
                     headers: record.headers.into_iter().map(|header| (header.key, header.value)).collect(),
                 };
-                let mut json = record.to_json();
+                let mut json = json!(record.to_json(None, None));
                 if let Some(fields) = json.as_object_mut() {
                     // Not known from the file.
                     fields.shift_remove("topic");
