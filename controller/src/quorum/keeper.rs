@@ -365,7 +365,10 @@ impl Keeper {
         };
         memory.not_before = Some(Instant::now() + REFUSED_PAUSE);
         if reply.error_code == 0 {
-            if role == JoinRole::Observer {
+            // A voter asks in the same way when it only reports its address.
+            let is_voter =
+                self.changes.metrics().membership_config.membership().voter_ids().any(|id| id == own);
+            if role == JoinRole::Observer && !is_voter {
                 memory.say(format!(
                     "this controller is an observer without a vote; run 'ottla quorum add {}' to give it one",
                     own.node_id
