@@ -21,6 +21,8 @@ use crate::{Reason, Refusal, Right};
 
 /// So many of the newest versions are parsed to see whether they are the same schema in another spelling.
 const RESPELLED_VERSIONS_MAX: usize = 20;
+/// Steps for parsing them: 2 MB of text. Every new schema pays this twice, while other requests wait.
+const RESPELLED_STEPS_MAX: u64 = 500_000;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -166,7 +168,8 @@ impl<'a> Candidate<'a> {
 
     /// A version that another registry has printed differently, or that has references where the request has their texts inline.
     fn respelled(&self, with_deleted: bool) -> Option<&'a Version> {
-        let (registry, completed, mut budget) = (self.turn.registry, self.completed(), Budget::default());
+        let (registry, completed, mut budget) =
+            (self.turn.registry, self.completed(), Budget::new(RESPELLED_STEPS_MAX));
         let wanted = &self.content;
         registry.newest(self.subject, with_deleted).take(RESPELLED_VERSIONS_MAX).find(|version| {
             let stored = &version.entry.content;

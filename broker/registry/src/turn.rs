@@ -43,10 +43,17 @@ pub(crate) struct Turn<'a> {
 }
 
 impl Registry {
-    /// Whether the answer takes microseconds: it is one small schema, found by its id.
+    /// Whether the answer takes microseconds: it is one small schema, found by its id or version.
     pub fn is_quick(&self, request: &Request) -> bool {
+        let entry = match &request.operation {
+            Operation::Read(Read::Version(subject, wanted, _)) => {
+                let version = self.version(&self.unaliased(subject), *wanted, request.query.is("deleted"));
+                version.ok().map(|version| &*version.entry)
+            }
+            _ => self.settled(request),
+        };
         request.query.text("format").is_none()
-            && self.settled(request).is_some_and(|entry| entry.content_bytes <= QUICK_BYTES_MAX)
+            && entry.is_some_and(|entry| entry.content_bytes <= QUICK_BYTES_MAX)
     }
 
     /// Whether newer records cannot lead to another schema for this request, so that it need not wait for them.

@@ -150,3 +150,11 @@ fn few_bytes_cannot_become_much_json() {
         &mut Budget::new(1000),
     ));
 }
+
+/// If each name cost a pass over the rest of the text, this would take minutes.
+#[test]
+fn names_cost_the_same_however_much_text_follows() {
+    let messages = numbered(MAX_ELEMENTS - 10, |number| format!("message M{number} {{}}"));
+    let long = schema(&proto3(&format!("{messages} // {}", "x".repeat(64 << 20))));
+    assert_eq!(long.record_name(&[7]).as_deref(), Some("M8"));
+}

@@ -77,7 +77,7 @@ impl<'a> Scanner<'a> {
         read: impl Fn(&'a str) -> Option<T>,
     ) -> Result<T, SchemaError> {
         let rest = self.rest.trim_start_matches(belongs);
-        let word = self.rest.strip_suffix(rest).unwrap_or_default();
+        let word = &self.rest[..self.rest.len() - rest.len()];
         check_name_length(word.len())?;
         let taken = read(word).ok_or_else(|| self.expected(what))?;
         self.go_on_at(rest);
