@@ -1,6 +1,7 @@
 //! Lets clients take turns with work that a few bytes of a request can make expensive, so that one client does not delay the others.
 
 use std::collections::HashMap;
+use std::fmt::Display;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
@@ -26,9 +27,9 @@ pub struct Asker {
 }
 
 impl Asker {
-    #[cfg(test)]
-    pub(crate) fn new(user: &str, host: &str) -> Self {
-        Self { user: user.to_owned(), host: host.into() }
+    /// `user`: a principal; `host`: its IP address.
+    pub fn new(user: impl Display, host: impl Display) -> Self {
+        Self { user: user.to_string(), host: host.to_string().into() }
     }
 }
 
@@ -94,12 +95,17 @@ impl Turns {
     }
 
     /// So many turns at the same time, and so many of one client.
-    fn new(at_once: usize, of_one_client: usize) -> Self {
+    pub fn new(at_once: usize, of_one_client: usize) -> Self {
         Self {
             turn: Arc::new(Semaphore::new(at_once)),
             queues: ByAsker::new(of_one_client),
             waiting: ByAsker::new(WAITING_KIB_MAX as usize),
         }
+    }
+
+    /// Waits for a place in the client's own queue, and then for a turn. The turn ends with the permits.
+    pub async fn take(&self, asker: &Asker) -> Result<[OwnedSemaphorePermit; 2], AcquireError> {
+        Ok([self.first_in_queue(asker).await?, self.next().await?])
     }
 
     /// Waits until the earlier requests of the same client leave it a place. Only then may it wait for turns.

@@ -134,8 +134,7 @@ impl Client {
 
     /// Does work that can take long, when it is this client's turn. The time counts for its `request_percentage`.
     pub(crate) async fn compute<T>(&self, work: impl FnOnce() -> T) -> T {
-        let _first = self.node.turns.first_in_queue(&self.asker).await;
-        let _turn = self.node.turns.next().await;
+        let _turn = self.node.turns.take(&self.asker).await;
         let began = Instant::now();
         let result = aside(work);
         self.slow_down(self.context.quotas.count_time(&self.identity.principal, CLIENT_ID, began.elapsed()));

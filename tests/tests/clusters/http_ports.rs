@@ -256,3 +256,17 @@ fn no_port_speaks_http2_or_keeps_long_headers() {
         }
     }
 }
+
+#[test]
+fn a_stranger_gets_one_response_per_connection() {
+    let secured = Secured::start(&[]);
+    let node = &secured.cluster.nodes[0];
+    for address in [node.registry(), node.rest()] {
+        let mut stream = TcpStream::connect(address).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.write_all("GET /subjects HTTP/1.1\r\nHost: localhost\r\n\r\n".repeat(10).as_bytes()).unwrap();
+        let mut answers = String::new();
+        stream.read_to_string(&mut answers).unwrap();
+        assert_eq!(answers.matches("HTTP/1.1 401").count(), 1, "{answers}");
+    }
+}

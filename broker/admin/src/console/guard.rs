@@ -8,14 +8,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Extension;
 use axum::body::{Body, to_bytes};
 use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{HeaderMap, HeaderValue, Method, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use ottla_api::turns::Asker;
 use ottla_security::Unread;
 
 use super::answer::ApiError;
+use super::login::Caller;
 use super::{BODY_BYTES_MAX, Console};
 use crate::http::{BASIC_CHALLENGE, HttpCaller, sites};
 
@@ -23,8 +26,12 @@ use crate::http::{BASIC_CHALLENGE, HttpCaller, sites};
 const ADDRESS_BYTES_MAX: usize = 4_096;
 /// Requests of the API that are carried out at once.
 pub(super) const REQUESTS_MAX: usize = 32;
+/// And those of one user at one address.
+pub(super) const REQUESTS_PER_CLIENT_MAX: usize = 8;
 /// Requests that read messages at once.
 pub(super) const READERS_MAX: usize = 8;
+/// And those of one user at one address.
+pub(super) const READERS_PER_CLIENT_MAX: usize = 2;
 /// One that does not get its turn within this time is told to come again.
 const TURN_MAX: Duration = Duration::from_secs(5);
 /// The header that a change carries; any value will do.
@@ -52,7 +59,7 @@ pub(super) async fn api(
                     .into_response();
             };
             let mut request = Request::from_parts(head, Body::from(body));
-            let turn = tokio::time::timeout(TURN_MAX, console.turns.acquire()).await;
+            let turn = tokio::time::timeout(TURN_MAX, console.turns.take(&asker(&caller))).await;
             let Ok(Ok(_turn)) = turn else {
                 return ApiError::busy("the console is busy: too many requests at the same time")
                     .into_response();
@@ -88,12 +95,21 @@ async fn hold(unread: &Arc<Unread>, response: Response) -> Response {
 }
 
 /// Goes around requests that read messages.
-pub(super) async fn readers(State(console): State<Arc<Console>>, request: Request, next: Next) -> Response {
-    let turn = tokio::time::timeout(TURN_MAX, console.readers.acquire()).await;
+pub(super) async fn readers(
+    State(console): State<Arc<Console>>,
+    Extension(caller): Extension<Caller>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let turn = tokio::time::timeout(TURN_MAX, console.readers.take(&asker(&caller))).await;
     let Ok(Ok(_turn)) = turn else {
         return ApiError::busy("the console is busy: too many requests are reading messages").into_response();
     };
     next.run(request).await
+}
+
+fn asker(caller: &Caller) -> Asker {
+    Asker::new(&caller.principal, caller.address.ip())
 }
 
 async fn admit(
@@ -101,7 +117,7 @@ async fn admit(
     from: &HttpCaller,
     method: &Method,
     (uri, headers): (&Uri, &HeaderMap),
-) -> Result<super::login::Caller, ApiError> {
+) -> Result<Caller, ApiError> {
     if !matches!(*method, Method::GET | Method::HEAD) {
         check_origin(headers)?;
     }

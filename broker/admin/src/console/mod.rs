@@ -49,6 +49,7 @@ use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::routing::{delete, get, post, put};
 use ottla_api::context::BrokerContext;
+use ottla_api::turns::Turns;
 use ottla_proto::admin::DescribeClusterReply;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -77,9 +78,9 @@ pub struct Console {
     /// The last overview, good for one index of the metadata.
     overview: Mutex<Option<Arc<DescribeClusterReply>>>,
     login: Arc<Login>,
-    turns: Semaphore,
+    turns: Turns,
     /// For requests that read messages.
-    readers: Semaphore,
+    readers: Turns,
     /// For steps that keep a thread busy.
     steps: Semaphore,
 }
@@ -94,8 +95,8 @@ impl Console {
             peers: Peers::default(),
             sizes: Sizes::default(),
             overview: Mutex::default(),
-            turns: Semaphore::new(guard::REQUESTS_MAX),
-            readers: Semaphore::new(guard::READERS_MAX),
+            turns: Turns::new(guard::REQUESTS_MAX, guard::REQUESTS_PER_CLIENT_MAX),
+            readers: Turns::new(guard::READERS_MAX, guard::READERS_PER_CLIENT_MAX),
             steps: Semaphore::new(STEPS_MAX),
         })
     }

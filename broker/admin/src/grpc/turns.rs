@@ -13,6 +13,7 @@ use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
+use ottla_api::turns::{Asker, Turns as ClientTurns};
 use ottla_security::GrpcCaller;
 use ottla_wire::error_code::ErrorCode;
 use tokio::sync::Semaphore;
@@ -23,6 +24,8 @@ use super::status;
 
 /// Calls that are carried out at the same time.
 const CALLS_MAX: usize = 32;
+/// And those of one user at one address.
+const CALLS_PER_CLIENT_MAX: usize = 16;
 /// A call that does not get its turn within this time is refused.
 const TURN_MAX: Duration = Duration::from_secs(5);
 /// Bytes of a request: the most that tonic takes, and the five bytes in front.
@@ -35,9 +38,9 @@ const STATUS: [&str; 2] = ["/ottla.admin.v1.Admin/DescribeCluster", "/ottla.admi
 
 /// See the module.
 pub(super) struct Turns {
-    calls: Semaphore,
-    between_brokers: Semaphore,
-    status: Semaphore,
+    calls: ClientTurns,
+    between_brokers: ClientTurns,
+    status: ClientTurns,
     /// Half of the cores. A call needs one only while it computes.
     cores: Arc<Semaphore>,
     patience: Duration,
@@ -47,9 +50,9 @@ impl Default for Turns {
     fn default() -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Self {
-            calls: Semaphore::new(CALLS_MAX),
-            between_brokers: Semaphore::new(CALLS_MAX),
-            status: Semaphore::new(CALLS_MAX),
+            calls: ClientTurns::new(CALLS_MAX, CALLS_PER_CLIENT_MAX),
+            between_brokers: ClientTurns::new(CALLS_MAX, CALLS_PER_CLIENT_MAX),
+            status: ClientTurns::new(CALLS_MAX, CALLS_PER_CLIENT_MAX),
             cores: Arc::new(Semaphore::new((cores / 2).max(1))),
             patience: TURN_MAX,
         }
@@ -58,9 +61,12 @@ impl Default for Turns {
 
 /// Goes around each call.
 pub(super) async fn take(State(turns): State<Arc<Turns>>, request: Request, next: Next) -> Response {
-    if request.extensions().get::<GrpcCaller>().is_some_and(|caller| caller.is_node) {
-        return next.run(request).await;
-    }
+    let asker = match request.extensions().get::<GrpcCaller>() {
+        Some(caller) if caller.is_node => return next.run(request).await,
+        Some(caller) => Asker::new(&caller.principal, caller.address.ip()),
+        // The handler refuses it.
+        None => Asker::new("", ""),
+    };
     let kind = match request.uri().path() {
         path if BETWEEN_BROKERS.contains(&path) => &turns.between_brokers,
         path if STATUS.contains(&path) => &turns.status,
@@ -73,7 +79,7 @@ pub(super) async fn take(State(turns): State<Arc<Turns>>, request: Request, next
         Ok(message) => message.to_bytes(),
         Err(error) => return refusal(error).into_http(),
     };
-    let Ok(Ok(_turn)) = tokio::time::timeout(turns.patience, kind.acquire()).await else {
+    let Ok(Ok(_turn)) = tokio::time::timeout(turns.patience, kind.take(&asker)).await else {
         return busy().into_http();
     };
     // Until here, the message counts as unfinished (`clients.rs`).
@@ -149,10 +155,20 @@ mod tests {
         }
 
         fn call(&self, path: &str, is_node: bool, body: Body) -> impl Future<Output = Option<Code>> + use<> {
+            self.call_from(1, path, is_node, body)
+        }
+
+        fn call_from(
+            &self,
+            host: u8,
+            path: &str,
+            is_node: bool,
+            body: Body,
+        ) -> impl Future<Output = Option<Code>> + use<> {
             let mut router = self.router.clone();
             let mut request = Request::post(path).body(body).unwrap();
             request.extensions_mut().insert(GrpcCaller {
-                address: SocketAddr::from(([127, 0, 0, 1], 9)),
+                address: SocketAddr::from(([127, 0, 0, host], 9)),
                 principal: Principal::anonymous(),
                 is_node,
                 unread: Arc::default(),
@@ -174,10 +190,14 @@ mod tests {
             let never = Body::from_stream(futures_util::stream::pending::<Result<Vec<u8>, axum::Error>>());
             tokio::spawn(calls.call(PATH, false, never));
         }
-        let first: Vec<_> =
-            (0..CALLS_MAX).map(|_| tokio::spawn(calls.call(PATH, false, Body::empty()))).collect();
-        drop(calls.begun.acquire_many(u32::try_from(CALLS_MAX).unwrap()).await.unwrap());
-        let refused = calls.call(PATH, false, Body::empty()).await;
+        let mut first = Vec::new();
+        for host in [1, 2] {
+            let call = || calls.call_from(host, PATH, false, Body::empty());
+            first.extend((0..CALLS_PER_CLIENT_MAX).map(|_| tokio::spawn(call())));
+            drop(calls.begun.acquire_many(u32::try_from(first.len()).unwrap()).await.unwrap());
+            assert_eq!(call().await, Some(Code::ResourceExhausted), "a client has only its share");
+        }
+        let refused = calls.call_from(3, PATH, false, Body::empty()).await;
         assert_eq!(refused, Some(Code::ResourceExhausted));
         let others = [
             tokio::spawn(calls.call(PATH, true, Body::empty())),

@@ -109,6 +109,8 @@ impl ClientPort {
         // In both APIs, a code is the status and two more digits.
         let body = json!({ "error_code": u32::from(status.as_u16()) * 100 + 1, "message": message });
         let mut response = (status, axum::Json(body)).into_response();
+        // Otherwise a stranger could keep the threads that serve Kafka clients busy with thousands of pipelined requests.
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         if status == StatusCode::UNAUTHORIZED {
             let bearer = self.login.takes_tokens().then_some("Bearer realm=\"Ottla\"");
             for challenge in [BASIC_CHALLENGE].into_iter().chain(bearer) {

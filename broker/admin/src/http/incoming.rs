@@ -70,7 +70,12 @@ async fn converse(stream: Box<dyn PeerStream>, caller: HttpCaller, routes: Route
     let routes = TowerToHyperService::new(routes);
     let service = service_fn(|mut request: hyper::Request<hyper::body::Incoming>| {
         request.extensions_mut().insert(ConnectInfo(caller.clone()));
-        routes.call(request)
+        let answer = routes.call(request);
+        async move {
+            // A connection with many pipelined requests gets one answered per turn, like any other.
+            tokio::task::yield_now().await;
+            answer.await
+        }
     });
     let connection =
         http1::Builder::new().max_buf_size(HEAD_BYTES_MAX).serve_connection(TokioIo::new(stream), service);

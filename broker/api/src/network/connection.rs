@@ -21,7 +21,7 @@ use ottla_security::{ListenerSecurity, Principal};
 use ottla_wire::api::ApiKey;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
@@ -35,6 +35,7 @@ use super::stream::{Stream, WriteSide};
 use super::writer::Outbox;
 use crate::handlers::{Answer, Client, Response};
 use crate::metrics::RequestTimes;
+use crate::turns::{Asker, Turns};
 
 /// Most requests of one connection that may wait at the same time. At this limit, the connection stops reading.
 const IN_FLIGHT_REQUESTS_MAX: usize = 128;
@@ -306,7 +307,7 @@ impl Connection {
                     self.muted_until = None;
                     active_at = Instant::now();
                 }
-                turn = large_turn(), if self.large.is_some() => {
+                turn = large_turn(&self.client.principal, self.address), if self.large.is_some() => {
                     let ended = self.dispatch_large();
                     drop(turn);
                     ended?;
@@ -539,14 +540,14 @@ fn is_large(frame: &Bytes) -> bool {
     frame.len() >= LARGE_BYTES && !is_of(ApiKey::Produce) && !is_of(ApiKey::Fetch)
 }
 
-/// Waits until it is a large request's turn: half of the cores work on them at most.
-async fn large_turn() -> Option<SemaphorePermit<'static>> {
-    static TURNS: LazyLock<Semaphore> = LazyLock::new(|| {
+/// Waits until it is a large request's turn: half of the cores work on them at most, and each client has one turn at a time.
+async fn large_turn(principal: &Principal, address: IpAddr) -> Option<[OwnedSemaphorePermit; 2]> {
+    static TURNS: LazyLock<Turns> = LazyLock::new(|| {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        Semaphore::new((cores / 2).max(1))
+        Turns::new((cores / 2).max(1), 1)
     });
-    // It is never closed.
-    TURNS.acquire().await.ok()
+    // They are never closed.
+    TURNS.take(&Asker::new(principal, address)).await.ok()
 }
 
 async fn sleep_until(time: Option<Instant>) {

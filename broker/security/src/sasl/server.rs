@@ -28,6 +28,8 @@ use crate::principal::Principal;
 
 /// Random bytes of a server's nonce.
 const NONCE_BYTES: usize = 24;
+/// ApiVersions requests in versions that we do not know. A client needs one; a stranger could keep a thread busy with more.
+const UNKNOWN_VERSIONS_MAX: u8 = 3;
 
 /// What a connection does with a message of an authentication. Responses have their length in front.
 pub enum Step {
@@ -83,6 +85,7 @@ pub struct Authenticator {
     settings: Arc<SaslSettings>,
     credentials: Credentials,
     state: State,
+    unknown_versions: u8,
     /// The previous session of a client that authenticates again.
     before: Option<Session>,
 }
@@ -90,7 +93,7 @@ pub struct Authenticator {
 impl Authenticator {
     /// The first of a connection.
     pub fn new(settings: Arc<SaslSettings>, credentials: Credentials) -> Self {
-        Self { settings, credentials, state: State::Start, before: None }
+        Self { settings, credentials, state: State::Start, unknown_versions: 0, before: None }
     }
 
     /// Another on the same connection (KIP-368): it must end with the same principal.
@@ -101,7 +104,7 @@ impl Authenticator {
     /// Takes the next frame, without its length.
     pub fn step(&mut self, frame: Bytes, now_ms: i64) -> Step {
         match std::mem::replace(&mut self.state, State::Over) {
-            State::Start => self.request(frame, true),
+            State::Start => self.request(frame, self.unknown_versions <= UNKNOWN_VERSIONS_MAX),
             State::Versions => self.request(frame, false),
             State::Exchange { mechanism, exchange, in_requests: true } => {
                 self.token_request(frame, mechanism, exchange, now_ms)
@@ -122,6 +125,7 @@ impl Authenticator {
         match ApiKey::from_code(header.api_key) {
             Some(ApiKey::ApiVersions) if may_ask_versions => {
                 let known = ApiKey::ApiVersions.versions().contains(&header.api_version);
+                self.unknown_versions += u8::from(!known);
                 self.state = if known { State::Versions } else { State::Start };
                 Step::PassOn(frame)
             }

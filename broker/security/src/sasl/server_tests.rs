@@ -211,6 +211,16 @@ fn requests_out_of_order_learn_nothing() {
 }
 
 #[test]
+fn a_stranger_cannot_ask_for_versions_for_ever() {
+    let mut unknown = request(ApiKey::ApiVersions, 3, &ApiVersionsRequest::default()).to_vec();
+    unknown[3] = 99;
+    let mut server = authenticator("0");
+    let answered =
+        (0..100).take_while(|_| matches!(server.step(unknown.clone().into(), NOW_MS), Step::PassOn(_)));
+    assert!((2..10).contains(&answered.count()));
+}
+
+#[test]
 fn a_client_that_authenticates_anew_stays_who_it_was() {
     let fresh = authenticator("1000");
     let before =
