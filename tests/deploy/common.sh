@@ -17,15 +17,15 @@ until_true() {
 }
 now_ms() { date +%s%3N; }
 
-# A Kafka client that is not ours, in the environment that tests/interop uses too.
+# Kafka and gRPC clients that are not ours, in the environment that tests/interop uses too.
 install_clients() {
   if [ ! -x "$python" ]; then
     python3 -c 'import ensurepip' 2> /dev/null || install_packages python3-venv
     mkdir -p "$cache"; python3 -m venv "$cache/venv"
   fi
-  "$python" -c 'import confluent_kafka' 2> /dev/null ||
+  "$python" -c 'import confluent_kafka, grpc' 2> /dev/null ||
     "$cache/venv/bin/pip" install -q --disable-pip-version-check \
-      "$(grep confluent-kafka "$root/tests/interop/requirements.txt")"
+      -r <(grep -E '^(confluent-kafka|grpcio)' "$root/tests/interop/requirements.txt")
 }
 install_packages() {
   timeout 300 apt-get update -qq

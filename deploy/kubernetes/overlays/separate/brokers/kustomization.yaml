@@ -35,6 +35,3 @@ patches:
       apiVersion: v1
       kind: ServiceAccount
       metadata: {name: ottla-cluster}
-  - target: {kind: NetworkPolicy}
-    patch: |
-      - {op: add, path: /spec/ingress/1/from/-, value: {podSelector: {matchLabels: {app.kubernetes.io/name: ottla, app.kubernetes.io/component: controller}}}}
