@@ -55,7 +55,7 @@ def record(name, fields=1):
 
 def leader_of_schemas(cluster):
     """Counted from 0."""
-    topics = AdminClient({"bootstrap.servers": cluster.bootstrap}).list_topics("_schemas", timeout=10).topics
+    topics = AdminClient({"bootstrap.servers": cluster.bootstrap, "log_level": 0}).list_topics("_schemas", timeout=10).topics
     return topics["_schemas"].partitions[0].leader - 1
 
 
@@ -135,12 +135,12 @@ def many_schemas(binary, count=10_000):
 def validation(binary, records=2_000_000):
     with servers.Cluster("ottla", 1, binary) as cluster:
         value = struct.pack(">bi95x", 0, Registry(cluster.registry[0]).wait().register("true-value", record("R")))
-        admin, costs = AdminClient({"bootstrap.servers": cluster.bootstrap}), {"false": [], "true": []}
+        admin, costs = AdminClient({"bootstrap.servers": cluster.bootstrap, "log_level": 0}), {"false": [], "true": []}
         for topic in costs:
             admin.create_topics([NewTopic(topic, 1, 1, config={"confluent.value.schema.validation": topic})])[topic].result()
         for topic in list(costs) * 5:
             failures = []
-            producer = Producer({"bootstrap.servers": cluster.bootstrap, "queue.buffering.max.messages": records,
+            producer = Producer({"bootstrap.servers": cluster.bootstrap, "queue.buffering.max.messages": records, "log_level": 0,
                                  "delivery.report.only.error": True, "on_delivery": lambda error, _: failures.append(error)})
             before = cluster.cpu_seconds()
             for _ in range(records):

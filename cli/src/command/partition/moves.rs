@@ -29,7 +29,7 @@ pub(crate) struct Move {
     /// Brokers that should have a replica, preferred leader first
     #[arg(long, value_delimiter = ',', value_name = "1,2,3", required_unless_present = "cancel")]
     to: Vec<i32>,
-    /// Limit the move to this many bytes per second on each broker; the limit ends with the move
+    /// Limit the move to this many bytes per second per broker; the limit is removed when the move is complete
     #[arg(long, value_name = "BYTES", value_parser = parse::bytes, requires = "watch")]
     throttle: Option<u64>,
     /// Wait until the move is complete
