@@ -9,7 +9,7 @@
 //! | `truncate` | cuts a log, and moves it to another directory |
 //! | `flush` | flushes a log to disk while others append to it |
 //! | `recovery` | opens a log after a clean stop or a crash |
-//! | `segment_list` | notices when a data file has disappeared |
+//! | `segment_list` | notices when a data file or a transaction index has disappeared or lost its end |
 //! | `retention` | chooses the segments to delete |
 //! | [`compaction`] | keeps the last value of each key |
 //! | `batch_reader` | reads a data file from start to end and checks every batch |

@@ -578,7 +578,8 @@ impl Log {
             self.take_snapshot()?;
         }
         self.flush()?;
-        self.segments.last_mut().map_or(Ok(()), Segment::sync_indexes)
+        self.segments.last_mut().map_or(Ok(()), Segment::sync_indexes)?;
+        self.list_last_aborts()
     }
 
     /// Renames the directory to `topic-partition.<uuid>-delete`, so that nothing finds it; returns the name, to

@@ -98,7 +98,10 @@ impl Log {
         let cut_note = if options.clean_shutdown { None } else { cut_note::read(directory)? };
         let recovery_point = cut_note.map_or(options.recovery_point, |note| note.min(options.recovery_point));
         let mut bases = files.bases.clone();
-        if let Some(missing) = segment_list::first_missing(&list, &bases, options.log_start_offset) {
+        let synced_offset = if options.clean_shutdown { i64::MAX } else { recovery_point };
+        let missing =
+            segment_list::first_missing(directory, &list, &bases, options.log_start_offset, synced_offset)?;
+        if let Some(missing) = missing {
             if !options.keeps_damage {
                 remove_behind(directory, &mut bases, missing, &mut report)?;
             } else if options.clean_shutdown || missing < recovery_point {
@@ -107,12 +110,17 @@ impl Log {
                     path: directory.to_path_buf(),
                     offset: missing,
                     recovery_point,
-                    reason: format!("{missing:020}.log is missing"),
+                    reason: format!("{missing:020}.log is missing or too short"),
                 });
             }
             // Otherwise nobody knows what was on disk, perhaps because somebody removed the checkpoint to use what is left of the log.
         }
         tidy(&files)?;
+        // Somebody who deletes a segment's offset index has probably deleted its other indexes too.
+        let lost_aborts = segment_list::first_with_lost_aborts(directory, &list, &bases)
+            .into_iter()
+            .chain(files.first_without_index())
+            .min();
         let mut segments = Vec::with_capacity(bases.len().max(1));
         for base in bases {
             segments.push(Segment::open(directory, base)?);
@@ -158,7 +166,7 @@ impl Log {
         for (epoch, start) in epochs_found.into_iter().filter(|(_, start)| *start < log.end_offset) {
             log.epochs.assign(epoch, start)?;
         }
-        log.rebuild_producers(snapshots_until)?;
+        log.rebuild_producers(snapshots_until.min(lost_aborts.unwrap_or(i64::MAX)))?;
         log.correct_list(&list)?;
         // Passes may have seen records that are lost now, and others will have their offsets.
         log.first_dirty_max = log.end_offset;
@@ -443,7 +451,8 @@ fn finish_all_swaps(directory: &Path) -> Result<Files, LogError> {
     list(directory)
 }
 
-/// Removes the segments behind a missing one: readers would skip what was in it. The last ones go first, so after a crash, it is still
+/// Removes what is left of a missing segment, and those behind it: readers would skip what was in it.
+/// The last ones go first, so after a crash, it is still
 /// the first one that is missing.
 fn remove_behind(
     directory: &Path,
@@ -452,7 +461,7 @@ fn remove_behind(
     report: &mut LoadReport,
 ) -> Result<(), LogError> {
     report.cut_at = Some(missing);
-    while let Some(base) = bases.pop_if(|base| *base > missing) {
+    while let Some(base) = bases.pop_if(|base| *base >= missing) {
         let path = file_name(directory, base, "log");
         report.truncated_bytes += std::fs::metadata(&path).map_err(LogError::io("cannot read", &path))?.len();
         report.removed_segments += 1;
@@ -492,6 +501,15 @@ struct Files {
     indexes: Vec<(i64, PathBuf)>,
     /// To be removed; indexes to be swapped are among them, once no data file is.
     leftovers: Vec<PathBuf>,
+}
+
+impl Files {
+    fn first_without_index(&self) -> Option<i64> {
+        let offset_indexes =
+            self.indexes.iter().filter(|(_, path)| path.extension().is_some_and(|it| it == "index"));
+        let indexed: HashSet<i64> = offset_indexes.map(|(base, _)| *base).collect();
+        self.bases.iter().copied().find(|base| !indexed.contains(base))
+    }
 }
 
 fn list(directory: &Path) -> Result<Files, LogError> {

@@ -1,10 +1,11 @@
-//! A list of a log's data files, so that the log notices when one of them has disappeared.
+//! A list of a log's segments, so that the log notices when a data file or a transaction index has disappeared or lost its end.
 //!
 //! The other files do not say which data files there must be. A log may begin at any offset, and compaction leaves gaps. Without the
 //! list, a log whose first data file is gone looks like one whose old records were deleted, and its followers would delete their copies.
 //!
-//! The list is removed, durably, before the log removes any of its data files, and is written again afterwards. After a crash, some files
-//! may be missing from it, but it never names a file that the log has removed itself. A log with a single segment has no list.
+//! The list is removed, durably, before the log removes or replaces a data file, and is written again afterwards. After a crash, some files
+//! may be missing from it, but it never names a file that the log has removed itself. The sizes in it are lower limits.
+//! A log with a single segment has no list, unless it was closed with aborted transactions.
 //!
 //! The name ends with `.deleted` because Apache Kafka, and versions of Ottla without this list, remove such files when they open a log.
 //! They would not update the list when they delete segments.
@@ -14,21 +15,55 @@ use std::path::Path;
 use crate::error::LogError;
 use crate::fs;
 use crate::log::Log;
-use crate::segment::Segment;
+use crate::segment::{Segment, file_name};
 
 pub(crate) const NAME: &str = "segment-list.deleted";
 
-/// Bytes of a line: 20 digits, a space, a checksum of 8 digits, and the end of the line.
-const LINE_BYTES: usize = 30;
+/// Bytes of a line: three numbers of 20 digits and a checksum of 8, each followed by a space or the end of the line.
+const LINE_BYTES: usize = 72;
 
-fn line(base_offset: i64) -> String {
-    let offset = format!("{base_offset:020}");
-    let checksum = ottla_wire::records::checksum(offset.as_bytes());
-    format!("{offset} {checksum:08x}\n")
+/// What the list says of a segment.
+#[derive(Debug, Clone, Copy)]
+struct Entry {
+    base_offset: i64,
+    /// Of the data file; 0 for the active segment, which can still be truncated.
+    data_bytes: u64,
+    /// Of the transaction index. A segment without aborted transactions has none, so nothing else shows that it is missing.
+    aborted_bytes: u64,
 }
 
+impl Entry {
+    fn line(self) -> String {
+        let numbers = format!("{:020} {:020} {:020}", self.base_offset, self.data_bytes, self.aborted_bytes);
+        let checksum = ottla_wire::records::checksum(numbers.as_bytes());
+        format!("{numbers} {checksum:08x}\n")
+    }
+
+    /// `None`: the line was not completely written.
+    fn parse(line: &[u8]) -> Option<Self> {
+        let mut numbers = std::str::from_utf8(line).ok()?.split(' ');
+        let entry = Self {
+            base_offset: numbers.next()?.parse().ok()?,
+            data_bytes: numbers.next()?.parse().ok()?,
+            aborted_bytes: numbers.next()?.parse().ok()?,
+        };
+        (entry.line().as_bytes() == line).then_some(entry)
+    }
+}
+
+/// 0 for a file that is missing or cannot be examined. In the list that promises nothing, and in a check it counts as a loss.
+fn bytes_of(path: &Path) -> u64 {
+    std::fs::metadata(path).map_or(0, |file| file.len())
+}
+
+/// The last of `segments` is the active one.
 fn lines(segments: &[Segment]) -> String {
-    segments.iter().map(|segment| line(segment.base_offset())).collect()
+    let entry = |(at, segment): (usize, &Segment)| Entry {
+        base_offset: segment.base_offset(),
+        data_bytes: if at + 1 < segments.len() { segment.size() } else { 0 },
+        aborted_bytes: bytes_of(&segment.transactions.path()),
+    };
+    segments.iter().enumerate().map(entry).map(Entry::line).collect()
 }
 
 /// What is in the list; nothing if there is none. If it cannot be read, the disk may have lost data files too, so the log is not opened.
@@ -40,28 +75,50 @@ pub(crate) fn read(directory: &Path) -> Result<Vec<u8>, LogError> {
     }
 }
 
-/// The base offsets in a list, up to the first line that was not completely written.
-fn parse(list: &[u8]) -> Vec<i64> {
-    let parse = |bytes: &[u8]| {
-        let offset = std::str::from_utf8(bytes.get(..20)?).ok()?.parse().ok()?;
-        (line(offset).as_bytes() == bytes).then_some(offset)
-    };
-    list.chunks(LINE_BYTES).map_while(parse).collect()
+/// The entries of a list, up to the first line that was not completely written.
+fn parse(list: &[u8]) -> Vec<Entry> {
+    list.chunks(LINE_BYTES).map_while(Entry::parse).collect()
 }
 
 /// The first data file that is in the list and missing, although it has records after the log's start and there is a later file. If the
 /// last files are missing, the log ends too early, which its recovery notices. `found`: the files that are there, rising.
-pub(crate) fn first_missing(list: &[u8], found: &[i64], log_start_offset: i64) -> Option<i64> {
-    let (listed, last) = (parse(list), *found.last()?);
-    let is_missing = |at: usize| {
-        let end = listed.get(at + 1).copied().unwrap_or(last);
-        listed[at] < last && end > log_start_offset && found.binary_search(&listed[at]).is_err()
+///
+/// A file that ends too early counts as missing if it was on disk once: if it ends at or before `synced_offset`.
+pub(crate) fn first_missing(
+    directory: &Path,
+    list: &[u8],
+    found: &[i64],
+    log_start_offset: i64,
+    synced_offset: i64,
+) -> Result<Option<i64>, LogError> {
+    let (listed, Some(&last)) = (parse(list), found.last()) else { return Ok(None) };
+    for (at, entry) in listed.iter().enumerate() {
+        let (base, end) = (entry.base_offset, listed.get(at + 1).map_or(last, |next| next.base_offset));
+        if base >= last || end <= log_start_offset {
+            continue;
+        }
+        let path = file_name(directory, base, "log");
+        let bytes =
+            || std::fs::metadata(&path).map(|file| file.len()).map_err(LogError::io("cannot read", &path));
+        if found.binary_search(&base).is_err() || (end <= synced_offset && bytes()? < entry.data_bytes) {
+            return Ok(Some(base));
+        }
+    }
+    Ok(None)
+}
+
+/// The first segment whose transaction index has lost entries.
+pub(crate) fn first_with_lost_aborts(directory: &Path, list: &[u8], found: &[i64]) -> Option<i64> {
+    let has_lost = |entry: &Entry| {
+        entry.aborted_bytes > 0
+            && found.binary_search(&entry.base_offset).is_ok()
+            && bytes_of(&file_name(directory, entry.base_offset, "txnindex")) < entry.aborted_bytes
     };
-    (0..listed.len()).find(|at| is_missing(*at)).map(|at| listed[at])
+    parse(list).into_iter().find(has_lost).map(|entry| entry.base_offset)
 }
 
 impl Log {
-    /// To be called before any data file is removed or gets another name.
+    /// To be called before any data file is removed, replaced or gets another name.
     pub(crate) fn forget_segments(&mut self) -> Result<(), LogError> {
         self.remove_list()?;
         if self.may_list_return {
@@ -88,9 +145,21 @@ impl Log {
         if count < 2 || count <= self.listed {
             return Ok(());
         }
-        let lines = lines(&self.segments[self.listed..]);
+        self.write_list()
+    }
+
+    /// To be called when the log is closed. After a clean stop, nobody reads the active segment to build its transaction index again.
+    pub(crate) fn list_last_aborts(&mut self) -> Result<(), LogError> {
+        let has_aborts = self.segments.last().is_some_and(|active| bytes_of(&active.transactions.path()) > 0);
+        if has_aborts { self.write_list() } else { Ok(()) }
+    }
+
+    /// Begins with the last line that is there, because that segment was the active one then.
+    fn write_list(&mut self) -> Result<(), LogError> {
+        let (first, count) = (self.listed.saturating_sub(1), self.segments.len());
+        let lines = lines(&self.segments[first..]);
         let path = self.directory.join(NAME);
-        let position = (self.listed * LINE_BYTES) as u64;
+        let position = (first * LINE_BYTES) as u64;
         match fs::open(&path).and_then(|file| fs::write_at(&file, &path, lines.as_bytes(), position)) {
             // The next segment brings the rest. Until then, the log does not notice if one of these files disappears.
             Err(error) if error.is_passing() => Ok(()),

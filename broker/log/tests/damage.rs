@@ -117,6 +117,78 @@ fn a_missing_data_file_is_said_and_nothing_is_changed() {
     }
 }
 
+/// Readers would skip the records that were in the rest of the file.
+#[test]
+fn a_data_file_that_has_lost_its_end_counts_as_missing() {
+    for (short, clean_shutdown, kept_part) in
+        [(0, true, 0), (1, true, 0), (1, false, 0), (1, true, 1), (1, false, 1)]
+    {
+        let root = tempfile::tempdir().unwrap();
+        let all = filled_with(root.path(), small());
+        let open = |keeps_damage| {
+            let recovery_point = all.last().unwrap().0 + 1;
+            let options =
+                OpenOptions { recovery_point, clean_shutdown, keeps_damage, ..OpenOptions::default() };
+            Log::open(&path(root.path()), small(), options)
+        };
+        let (file, base) = data_files(root.path()).remove(short);
+        let bytes = std::fs::read(&file).unwrap();
+        std::fs::write(&file, &bytes[..bytes.len() / 2 * kept_part]).unwrap();
+        assert!(matches!(open(true), Err(LogError::Damaged { offset, .. }) if offset == base));
+        let (log, report) = open(false).unwrap();
+        assert_eq!((log.end_offset(), report.cut_at, report.is_short), (base, Some(base), true));
+    }
+}
+
+/// Without them, consumers with `read_committed` would get aborted records.
+#[test]
+fn lost_transaction_indexes_are_built_again() {
+    type Loss = fn(&std::path::Path, &str);
+    let losses: [Loss; 3] = [
+        |file, name| {
+            if name.ends_with(".txnindex") {
+                std::fs::remove_file(file).unwrap();
+            }
+        },
+        |file, name| {
+            if name.ends_with(".txnindex") {
+                std::fs::write(file, []).unwrap();
+            }
+        },
+        |file, name| {
+            if name.ends_with("index") || name.starts_with("segment-list") {
+                std::fs::remove_file(file).unwrap();
+            }
+        },
+    ];
+    for (config, clean_shutdown) in [(small(), true), (small(), false), (LogConfig::default(), true)] {
+        for (number, lose) in losses.iter().enumerate() {
+            let root = tempfile::tempdir().unwrap();
+            let mut log = create(root.path(), config.clone());
+            for sequence in 0..10 {
+                log.append_as_leader(&mut transactional(9, sequence, b"k", b"v"), 0, 5).unwrap();
+                log.append_as_leader(&mut abort(9), 0, 5).unwrap();
+            }
+            let options =
+                OpenOptions { recovery_point: log.end_offset(), clean_shutdown, ..OpenOptions::default() };
+            log.close().unwrap();
+            let indexes = || {
+                let found = files(root.path())
+                    .into_iter()
+                    .filter(|file| file.extension().is_some_and(|it| it == "txnindex"));
+                found.map(|file| (std::fs::read(&file).unwrap(), file)).collect::<Vec<_>>()
+            };
+            let before = indexes();
+            assert!(!before.is_empty());
+            for file in files(root.path()) {
+                lose(&file, file.file_name().unwrap().to_str().unwrap());
+            }
+            Log::open(&path(root.path()), config.clone(), options).unwrap();
+            assert_eq!(indexes(), before, "loss {number}, clean: {clean_shutdown}");
+        }
+    }
+}
+
 /// The data files of a log and their first offsets.
 fn data_files(root: &std::path::Path) -> Vec<(std::path::PathBuf, i64)> {
     let base = |file: &std::path::Path| file.file_stem()?.to_str()?.parse().ok();

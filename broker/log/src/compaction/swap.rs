@@ -41,7 +41,8 @@ impl Log {
                     segment.base_offset() == source.base_offset && segment.size() == source.size
                 })
         });
-        if is_same && cleaned.sources.len() > 1 {
+        // Also for a single segment: it keeps its name, but the list has its size too.
+        if is_same {
             self.forget_segments()?;
         }
         let Some(segment) = cleaned.segment.take_if(|_| is_same) else {
