@@ -1,9 +1,9 @@
 //! Threads for what must never wait.
 //!
 //! Most of a node runs on one group of threads, the work threads. A slow disk, or requests that compute for seconds, can hold up all
-//! of them. The cluster must not take the node for dead then. So Raft, the broker's session with the controllers, and the HTTP and gRPC
-//! ports run on a few threads of their own. Calls on these ports that can take long, such as those of the admin plane and the
-//! console, go back to the work threads.
+//! of them. The cluster must not take the node for dead then. So Raft, the broker's session with the controllers, and the gRPC
+//! connections of other nodes run on a few threads of their own. Clients never run there: the HTTP port and the other gRPC connections have
+//! one more thread each, and pass calls that can take long to the work threads.
 
 use tokio::runtime::{Builder, EnterGuard, Handle, Runtime, RuntimeFlavor};
 use tokio::task::JoinHandle;

@@ -17,6 +17,8 @@ use tonic::transport::Server;
 use tonic::transport::server::Connected;
 use tonic::{Request, Status};
 
+use super::own_thread;
+
 /// Calls that are under way when the node stops get so long.
 const DRAIN: Duration = Duration::from_millis(500);
 /// Pings on idle gRPC connections: a peer that is gone without a word is noticed.
@@ -53,7 +55,6 @@ impl GrpcPort {
         let routes = limit_unread(limit_clients(routes, &admin, &nodes));
         let [(to_nodes, of_nodes), (to_clients, of_clients)] =
             [(); 2].map(|()| mpsc::channel(WAITING_CONNECTIONS_MAX));
-        let thread = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let serving_clients = serve(routes.clone(), CLIENT_CALLS_MAX, of_clients, stop.clone());
         let serving_nodes = serve(routes, NODE_CALLS_MAX, of_nodes, stop.clone());
         let sorting = async move {
@@ -71,13 +72,8 @@ impl GrpcPort {
                 }
             }
         };
-        let (done, ended) = tokio::sync::oneshot::channel::<()>();
-        std::thread::Builder::new().name("grpc-clients".to_owned()).spawn(move || {
-            thread.block_on(serving_clients);
-            // Its tasks use the controller, whose files must be closed before the node can start again.
-            drop((thread, done));
-        })?;
-        Ok([tokio::spawn(sorting), tokio::spawn(serving_nodes), tokio::spawn(async { drop(ended.await) })])
+        let clients = own_thread::spawn("grpc-clients", serving_clients)?;
+        Ok([tokio::spawn(sorting), tokio::spawn(serving_nodes), clients])
     }
 }
 

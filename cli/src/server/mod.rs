@@ -5,6 +5,7 @@
 //! | [`node`] | starts and stops a node in the right order |
 //! | [`ports`] | binds the gRPC and HTTP ports |
 //! | `grpc_port` | serves gRPC, for nodes and for clients on different threads |
+//! | `own_thread` | gives a port a thread of its own |
 //! | `client_ports` | serves the schema registry and the REST API |
 //! | [`options`] | turns properties into the options of broker and controller |
 //! | [`claims`] | checks who owns the disks before the node writes anything |
@@ -23,6 +24,7 @@ pub(crate) mod limits;
 pub(crate) mod logging;
 pub(crate) mod node;
 mod options;
+mod own_thread;
 pub(crate) mod ports;
 mod secret;
 pub(crate) mod signals;

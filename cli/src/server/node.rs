@@ -35,6 +35,7 @@ use super::adopt::{self, Beginning};
 use super::client_ports::ClientPorts;
 use super::grpc_port::GrpcPort;
 use super::options::{self, Shared};
+use super::own_thread;
 use super::ports::Ports;
 use super::secret;
 use crate::failure::Failure;
@@ -265,7 +266,10 @@ impl Node {
         let security = https.filter(|_| is_tls);
         let (status, stop) = (Arc::clone(&shared.status), self.stop.clone());
         let work = tokio::runtime::Handle::current();
-        self.tasks.push(shared.control.spawn(http::serve(listener, status, console, security, work, stop)));
+        let serving = http::serve(listener, status, console, security, work, stop);
+        let _control = shared.control.enter();
+        self.tasks
+            .push(own_thread::spawn("http", serving).context("cannot start the thread for the HTTP port")?);
         Ok(())
     }
 
