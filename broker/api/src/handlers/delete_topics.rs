@@ -34,9 +34,10 @@ pub(super) fn handle(
     } else {
         request.topic_names.iter().map(|name| (Some(name.clone()), Uuid::nil())).collect()
     };
+    let ambiguous = take_ambiguous(&mut asked);
     let forbidden = hold_to_rights(&context, &call, &mut asked);
     let (mut refused, throttle_time_ms) = hold_to_quota(&context, &call, &mut asked);
-    refused.extend(forbidden);
+    refused.extend(ambiguous.into_iter().chain(forbidden));
     call.exclusive(async move {
         let mut response = delete(&context, asked, request.timeout_ms).await;
         response.responses.extend(refused);
@@ -46,12 +47,23 @@ pub(super) fn handle(
     .muted(throttle_time_ms)
 }
 
-/// A topic is meant by its name or by its id, never by both: the right to delete is looked up for the one that counts.
+/// An empty name is no name. Otherwise the rights to the topic "" would decide about any topic.
 fn named(name: Option<&Text>, topic_id: Uuid) -> (Option<Text>, Uuid) {
-    match name.filter(|name| !name.is_empty()) {
-        Some(name) => (Some(name.clone()), Uuid::nil()),
-        None => (None, topic_id),
-    }
+    (name.filter(|name| !name.is_empty()).cloned(), topic_id)
+}
+
+/// Takes the entries out of a request that have both a name and an id. The two may belong to different topics, so we delete
+/// neither, as Kafka does.
+fn take_ambiguous(asked: &mut Vec<(Option<Text>, Uuid)>) -> Vec<Deleted> {
+    asked
+        .extract_if(.., |(name, topic_id)| name.is_some() && !topic_id.is_nil())
+        .map(|(name, topic_id)| Deleted {
+            name,
+            topic_id,
+            error_code: ErrorCode::InvalidRequest.code(),
+            error_message: Some(Text::from_static("specify the name of a topic or its ID, but not both")),
+        })
+        .collect()
 }
 
 /// Takes the topics out of a request that its client may not delete. Who may not even see a topic that it names by id is not
@@ -174,12 +186,15 @@ fn to_answer(deleted: proto::DeletedTopic) -> Deleted {
 mod tests {
     use super::*;
 
-    /// Otherwise the rights to the topic "" would decide about any topic.
     #[test]
     fn a_topic_is_meant_by_its_name_or_by_its_id_but_not_by_both() {
         let id = Uuid::from_u128(7);
-        assert_eq!(named(Some(&Text::from("")), id), (None, id));
-        assert_eq!(named(None, id), (None, id));
-        assert_eq!(named(Some(&Text::from("t")), id), (Some(Text::from("t")), Uuid::nil()));
+        let (empty, name) = (Text::from(""), Text::from("t"));
+        let mut asked =
+            vec![named(Some(&empty), id), named(None, id), named(Some(&name), id), named(Some(&name), Uuid::nil())];
+        let refused = take_ambiguous(&mut asked);
+        assert_eq!(asked, [(None, id), (None, id), (Some(name.clone()), Uuid::nil())]);
+        let refused: Vec<_> = refused.into_iter().map(|one| (one.name, one.error_code)).collect();
+        assert_eq!(refused, [(Some(name), ErrorCode::InvalidRequest.code())]);
     }
 }
