@@ -64,6 +64,8 @@ pub struct LoadReport {
     pub cut_at: Option<i64>,
     /// The log ends before what was on disk once.
     pub is_short: bool,
+    /// The broker crashed before it had flushed any record, and the data file is still there. A power failure may have emptied it.
+    pub was_never_flushed: bool,
 }
 
 impl Log {
@@ -98,6 +100,7 @@ impl Log {
         let cut_note = if options.clean_shutdown { None } else { cut_note::read(directory)? };
         let recovery_point = cut_note.map_or(options.recovery_point, |note| note.min(options.recovery_point));
         let mut bases = files.bases.clone();
+        report.was_never_flushed = !options.clean_shutdown && options.recovery_point <= 0 && bases == [0];
         let synced_offset = if options.clean_shutdown { i64::MAX } else { recovery_point };
         let missing =
             segment_list::first_missing(directory, &list, &bases, options.log_start_offset, synced_offset)?;

@@ -50,6 +50,8 @@ pub struct Loaded {
     pub checkpointed: Checkpointed,
     /// The log ends before an offset of a checkpoint: records are missing that were there.
     pub is_short: bool,
+    /// See [`ottla_log::LoadReport::was_never_flushed`].
+    pub was_never_flushed: bool,
     /// It was not opened because records that were on disk are damaged.
     pub damaged: Option<Box<Damaged>>,
     /// It could not be opened for a reason that passes, such as a full disk.

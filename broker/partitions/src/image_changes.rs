@@ -129,6 +129,7 @@ impl ReplicaManager {
         let loaded = self.found.lock().take(&id);
         // Whatever was not found as it was. Of a log that is opened later it is known then.
         let is_short = loaded.as_ref().is_some_and(|loaded| loaded.is_short && !loaded.is_to_retry);
+        let was_never_flushed = loaded.as_ref().is_some_and(|loaded| loaded.was_never_flushed);
         if let Some(Loaded { is_to_retry: true, checkpointed, .. }) = &loaded {
             let end_offset = checkpointed.high_watermark.max(checkpointed.recovery_point);
             self.unmade.lock().insert(id, Attempt::to_open(end_offset));
@@ -170,7 +171,9 @@ impl ReplicaManager {
             log_dir,
             checkpointed,
         );
-        replica.lock().is_short = is_short;
+        let mut state = replica.lock();
+        (state.is_short, state.was_never_flushed) = (is_short, was_never_flushed);
+        drop(state);
         Arc::new(replica)
     }
 

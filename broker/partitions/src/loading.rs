@@ -124,6 +124,7 @@ impl FoundLogs {
             for (mut loaded, fate) in copies.into_iter().zip(decided) {
                 if fate == Fate::Serve {
                     loaded.is_short |= has_unread;
+                    loaded.was_never_flushed &= !has_unread;
                     self.logs.insert(id, loaded);
                 } else {
                     others.push((id, loaded, fate));
@@ -273,10 +274,11 @@ fn loaded(
 ) -> Loaded {
     let Candidate { topic, path, options, checkpointed, .. } = candidate;
     let mut damaged = None;
-    let (mut is_short, mut is_to_retry) = (true, false);
+    let (mut is_short, mut was_never_flushed, mut is_to_retry) = (true, false, false);
     let log = match opened {
         Ok((log, report)) => {
             is_short = report.is_short || log.end_offset() < checkpointed.high_watermark;
+            was_never_flushed = report.was_never_flushed;
             Some(Box::new(log))
         }
         Err(error @ LogError::Damaged { .. }) => {
@@ -289,7 +291,16 @@ fn loaded(
             None
         }
     };
-    Loaded { topic, log, log_dir: Arc::clone(log_dir), checkpointed, is_short, damaged, is_to_retry }
+    Loaded {
+        topic,
+        log,
+        log_dir: Arc::clone(log_dir),
+        checkpointed,
+        is_short,
+        was_never_flushed,
+        damaged,
+        is_to_retry,
+    }
 }
 
 /// Opens a damaged log for all that, cut where the damage begins: the rest comes from its leader again.

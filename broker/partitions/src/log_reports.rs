@@ -10,6 +10,9 @@ use super::manager::ReplicaManager;
 use super::partition::Partition;
 use super::shared::PartitionId;
 
+const EMPTIED: &str = "this partition has lost its records because none of them had been flushed to disk and it has no other \
+                       replica; it continues with an empty log";
+
 impl ReplicaManager {
     /// The image may ask for what is in a log.
     pub(super) fn tell_log_if_asked(
@@ -20,7 +23,8 @@ impl ReplicaManager {
     ) {
         let own = self.shared.options.broker_id.into();
         if partition.leader.is_some() && partition.isr.contains(&own) && !partition.returning.contains(&own) {
-            replica.lock().is_short = false;
+            let mut state = replica.lock();
+            (state.is_short, state.was_never_flushed) = (false, false);
         }
         if self.is_asked(image, replica, partition) {
             self.shared.logs_to_tell.put(replica.id(), ());
@@ -52,7 +56,8 @@ impl ReplicaManager {
             return None;
         }
         let report = replica.report_log(partition);
-        if let Some(warning) = warning(&report) {
+        let is_emptied = report.is_whole && report.log_end == 0 && partition.has_records;
+        if let Some(warning) = warning(&report).or(is_emptied.then_some(EMPTIED)) {
             tracing::warn!(topic = %replica.topic(), partition = id.index, log_end = report.log_end, "{warning}");
         }
         Some(report)
@@ -82,6 +87,8 @@ impl Partition {
         let state = self.lock();
         let log = state.log.as_deref();
         let log_end = log.map_or(-1, ottla_log::Log::end_offset);
+        // Waiting helps when a disk is not mounted or another replica may return. Here the file is there, and there is nobody else.
+        let is_all_that_is_left = log_end == 0 && state.was_never_flushed && partition.replicas.len() == 1;
         ReplicaLog {
             topic_id: bytes::Bytes::copy_from_slice(self.topic_id().as_bytes()),
             partition: self.index(),
@@ -89,7 +96,8 @@ impl Partition {
             last_epoch: log.and_then(|log| log.epoch_for_offset(log_end - 1)).unwrap_or(-1),
             log_end,
             // A new log is empty, and the partition may never have had a record.
-            is_whole: !state.is_short && (log_end > 0 || log_end == 0 && !partition.has_records),
+            is_whole: is_all_that_is_left
+                || !state.is_short && (log_end > 0 || log_end == 0 && !partition.has_records),
         }
     }
 }

@@ -283,6 +283,7 @@ impl ReplicaManager {
                 log_dir,
                 checkpointed,
                 is_short: false,
+                was_never_flushed: false,
                 damaged: None,
                 is_to_retry: false,
             };

@@ -63,6 +63,8 @@ pub struct State {
     pub(super) leaving: Option<(Box<Log>, Arc<LogDir>)>,
     /// The log was found without records that it had, and has not caught up since.
     pub(super) is_short: bool,
+    /// The log was found after a crash with nothing flushed, and has not caught up since.
+    pub(super) was_never_flushed: bool,
     /// A copy of the log is being made in another directory.
     pub moving: Option<Arc<Moving>>,
     /// In order of offsets: appends are.
@@ -140,6 +142,7 @@ impl Partition {
             log,
             log_dir,
             is_short: false,
+            was_never_flushed: false,
             moving: None,
             acks: VecDeque::new(),
             sync_waits: Vec::new(),

@@ -61,3 +61,36 @@ fn records_that_another_replica_has_survive_the_leaders_disk() {
         assert!(read.lines().any(|line| line == value), "{value} is lost:\n{read}");
     }
 }
+
+#[test]
+fn an_only_replica_goes_on_after_a_power_failure_but_waits_for_files_that_are_missing() {
+    const DATA_FILE: &str = "00000000000000000000.log";
+    let mut cluster = Cluster::start(1, &[]).unwrap();
+    for topic in ["emptied", "without-file", "without-directory"] {
+        cluster.create_topic(topic, 1, 1, &[]).unwrap();
+        eventually(PATIENCE, "the topic takes a record", || {
+            let mut connection = Connection::open(&cluster.node(1)?.kafka(), PATIENCE)?;
+            Ok((connection.produce(topic, 0, -1, "value")?.error == ErrorCode::None).then_some(()))
+        })
+        .unwrap();
+    }
+    // The broker tells the controller in the background that the partitions have records.
+    std::thread::sleep(Duration::from_secs(3));
+    let node = cluster.node(1).unwrap();
+    node.kill().unwrap();
+    let data = node.data_directory();
+    File::create(data.join("emptied-0").join(DATA_FILE)).unwrap();
+    fs::remove_file(data.join("without-file-0").join(DATA_FILE)).unwrap();
+    remove(&data.join("without-directory-0"));
+    node.start().unwrap();
+    let mut produce = |topic: &str| {
+        let mut connection = Connection::open(&cluster.node(1)?.kafka(), PATIENCE)?;
+        anyhow::Ok(connection.produce(topic, 0, -1, "next")?.error)
+    };
+    eventually(PATIENCE, "the emptied partition has a leader", || {
+        Ok((produce("emptied")? == ErrorCode::None).then_some(()))
+    })
+    .unwrap();
+    assert_ne!(produce("without-file").unwrap(), ErrorCode::None);
+    assert_ne!(produce("without-directory").unwrap(), ErrorCode::None);
+}

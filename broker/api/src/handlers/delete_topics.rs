@@ -190,8 +190,12 @@ mod tests {
     fn a_topic_is_meant_by_its_name_or_by_its_id_but_not_by_both() {
         let id = Uuid::from_u128(7);
         let (empty, name) = (Text::from(""), Text::from("t"));
-        let mut asked =
-            vec![named(Some(&empty), id), named(None, id), named(Some(&name), id), named(Some(&name), Uuid::nil())];
+        let mut asked = vec![
+            named(Some(&empty), id),
+            named(None, id),
+            named(Some(&name), id),
+            named(Some(&name), Uuid::nil()),
+        ];
         let refused = take_ambiguous(&mut asked);
         assert_eq!(asked, [(None, id), (None, id), (Some(name.clone()), Uuid::nil())]);
         let refused: Vec<_> = refused.into_iter().map(|one| (one.name, one.error_code)).collect();
