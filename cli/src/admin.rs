@@ -25,7 +25,7 @@ fn way_out(reasons: &[String]) -> &'static str {
     } else if any("invalid peer certificate") {
         "use --tls-ca FILE with the CA that issued the node's certificate, and a hostname that the certificate contains"
     } else {
-        "start a cluster with 'ottla dev', or specify a node's gRPC address with --server HOST:PORT"
+        "specify a node's controller listener (gRPC) with --server HOST:PORT, or start a test cluster with 'ottla dev'"
     }
 }
 

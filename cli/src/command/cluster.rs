@@ -243,7 +243,7 @@ fn status_text(document: &StatusDocument) -> String {
         (
             "topics",
             format!(
-                "{} with {} in total",
+                "{} with {} in total, including internal topics",
                 document.topics,
                 counted(usize::try_from(document.partitions).unwrap_or_default(), "partition")
             ),

@@ -55,8 +55,8 @@ fn warnings(config: &NodeConfig) -> Vec<String> {
     }
     if secret.source.is_none() && config.roles.controller {
         warnings.push(format!(
-            "anyone who can connect to {name} can do anything, even act as a node: set \
-             ottla.cluster.secret.file on all nodes, and see docs/security.md"
+            "anyone who can connect to {name} can change the cluster and even act as a node. To stop them from acting \
+             as a node, set ottla.cluster.secret.file on all nodes. To stop changes too, require logins; see docs/security.md"
         ));
     } else if let Some(asking) = config.listeners.iter().find(|listener| asks(&listener.name)) {
         let asking = &asking.name;
