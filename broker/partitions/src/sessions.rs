@@ -198,9 +198,10 @@ impl FetchSessions {
             }
             INITIAL_EPOCH => {
                 self.end(&request);
-                match self.create(now_ms, &mut request) {
-                    Some(shell) => run(manager, &request, &shell, true).await,
-                    None => self.fetch_once(manager, &mut request).await,
+                let Some(id) = self.unused_id() else { return self.fetch_once(manager, &mut request).await };
+                match self.create(now_ms, id, &mut request) {
+                    Ok(shell) => run(manager, &request, &shell, true).await,
+                    Err(once) => FetchAnswer { session_id: 0, ..run(manager, &request, &once.0, true).await },
                 }
             }
             _ => match self.resume(now_ms, &mut request) {
@@ -234,18 +235,27 @@ impl FetchSessions {
         }
     }
 
-    fn create(&self, now_ms: u64, request: &mut FetchRequest) -> Option<Arc<SessionShell>> {
-        let id = (0..ID_ATTEMPTS_MAX)
+    fn unused_id(&self) -> Option<i32> {
+        (0..ID_ATTEMPTS_MAX)
             .map(|_| rand::random::<i32>() & i32::MAX)
-            .find(|&id| id != 0 && self.cache.lock().get(id).is_none())?;
+            .find(|&id| id != 0 && self.cache.lock().get(id).is_none())
+    }
+
+    /// Moves the partitions of the request into a new session. If the cache has no room for it, it serves this one request.
+    fn create(
+        &self,
+        now_ms: u64,
+        id: i32,
+        request: &mut FetchRequest,
+    ) -> Result<Arc<SessionShell>, CloseAtEnd> {
         let shell = SessionShell::new(id, request);
         shell.inner.lock().is_registered = true;
         let size = shell.update(request);
         let kept = self.cache.lock().insert(now_ms, id, request.replica.is_some(), size, Arc::clone(&shell));
-        if let Some(evicted) = kept.ok()? {
+        if let Some(evicted) = kept.map_err(CloseAtEnd)? {
             evicted.close();
         }
-        Some(shell)
+        Ok(shell)
     }
 
     fn resume(

@@ -431,3 +431,16 @@ fn settings_come_from_the_node_and_the_topic() {
     assert_eq!(rules.check(compressed, 3, now_ms, None).unwrap_err().code, ErrorCode::InvalidRecord);
     assert!(rules.check(batch(), 3, now_ms, None).is_ok(), "what came plain has max.message.bytes");
 }
+
+#[tokio::test]
+async fn a_consumer_gets_its_records_when_there_is_no_room_for_its_session() {
+    for slots in [0, 2] {
+        let node = Node { sessions: FetchSessions::new(slots), ..node(&[1]) };
+        node.produce(0);
+        for consumer in 0..4 {
+            let answer = node.fetch((0, 0), &[(0, 0), (1, 0)]).await;
+            assert_eq!(indexes(&answer), [(0, true), (1, false)], "consumer {consumer} with {slots} slots");
+            assert_eq!(answer.session_id != 0, consumer < slots);
+        }
+    }
+}
