@@ -37,11 +37,12 @@ struct Asking {
     guard: VerificationGuard,
 }
 
-/// Whether any batch of the request is part of a transaction.
+/// Whether any batch of the request is part of a transaction. Bytes that are no batch do not count: the append refuses them as corrupt.
 pub(super) fn has_transactional(request: &ProduceRequest) -> bool {
+    let is_part = |records: &[u8]| is_transactional(records) && BatchHeader::parse(records).is_ok();
     let data = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
     data.filter_map(|data| data.records.as_ref())
-        .any(|records| matches!(records, Records::Bytes(records) if is_transactional(records)))
+        .any(|records| matches!(records, Records::Bytes(records) if is_part(records)))
 }
 
 /// The questions of a request.

@@ -84,7 +84,7 @@ pub const MEMBERS_PER_GROUP_MAX: usize = 100_000;
 /// Member ids of one group that were handed out and not used yet; each lives for one session timeout.
 pub const PENDING_MEMBERS_PER_GROUP_MAX: usize = 10_000;
 /// Bytes of a group's id. A group with a longer one is not made: INVALID_GROUP_ID. Each record about the group repeats its id.
-pub const GROUP_ID_BYTES_MAX: usize = 4_096;
+pub const GROUP_ID_BYTES_MAX: usize = 8_192;
 /// Protocols of one member. One more is refused with INVALID_REQUEST.
 pub const MEMBER_PROTOCOLS_MAX: usize = 100;
 /// Estimated memory for all members of one classic group. One that would need more is refused with GROUP_MAX_SIZE_REACHED: a record about the

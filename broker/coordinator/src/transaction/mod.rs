@@ -65,7 +65,7 @@ pub const TRANSACTIONAL_IDS_MAX: usize = 1_000_000;
 /// with POLICY_VIOLATION, more partitions with COORDINATOR_NOT_AVAILABLE.
 pub const TRANSACTIONAL_IDS_BYTES_MAX: usize = 512 << 20;
 /// Bytes of a new transactional id, as for groups.
-pub const TRANSACTIONAL_ID_BYTES_MAX: usize = 4_096;
+pub const TRANSACTIONAL_ID_BYTES_MAX: usize = 8_192;
 /// Largest number of partitions in one transaction, because each of its records lists all of them. One more is refused with
 /// POLICY_VIOLATION.
 pub const PARTITIONS_PER_TRANSACTION_MAX: usize = 20_000;
