@@ -98,6 +98,7 @@ impl ReplicaManager {
             topics.by_id.insert(id, topic_replicas);
         }
         for (replica, partition) in assigned {
+            self.replace_damaged_later(&replica, &rules, partition);
             replica.assign_as(partition, &rules);
             self.tell_log_if_asked(image, &replica, partition);
         }
@@ -134,9 +135,11 @@ impl ReplicaManager {
             let end_offset = checkpointed.high_watermark.max(checkpointed.recovery_point);
             self.unmade.lock().insert(id, Attempt::to_open(end_offset));
         }
+        let mut waits_for_others = None;
         let (log, log_dir, checkpointed) = match loaded {
             Some(Loaded { damaged: Some(damaged), log_dir, checkpointed, .. }) => {
                 let log = self.replace_damaged(&damaged, topic, index, rules, partition);
+                waits_for_others = (!self.is_another_in_sync(partition)).then_some(damaged);
                 // A log that was cut there has the committed records from its leader again.
                 let kept = if log.is_none() { Some(checkpointed) } else { None };
                 (log.map(Box::new), log_dir, kept)
@@ -173,8 +176,25 @@ impl ReplicaManager {
         );
         let mut state = replica.lock();
         (state.is_short, state.was_never_flushed) = (is_short, was_never_flushed);
+        state.damaged = waits_for_others;
         drop(state);
         Arc::new(replica)
+    }
+
+    fn is_another_in_sync(&self, partition: &PartitionImage) -> bool {
+        partition.isr.iter().any(|replica| replica.0 != self.shared.options.broker_id)
+    }
+
+    /// Brings back a damaged replica that was the only one in sync when the broker started, as soon as another one is in sync.
+    fn replace_damaged_later(&self, replica: &Partition, rules: &Rules, partition: &PartitionImage) {
+        if !self.is_another_in_sync(partition) {
+            return;
+        }
+        let Some(damaged) = replica.lock().damaged.take() else { return };
+        if let Some(log) = self.replace_damaged(&damaged, replica.topic(), replica.index(), rules, partition)
+        {
+            replica.take_log(Box::new(log), replica.log_dir());
+        }
     }
 
     /// A log of which records are damaged that were on disk once (I29). If another replica is in sync, the log is cut and gets
@@ -187,14 +207,13 @@ impl ReplicaManager {
         rules: &Rules,
         partition: &PartitionImage,
     ) -> Option<Log> {
-        let own = self.shared.options.broker_id;
-        if !partition.isr.iter().any(|replica| replica.0 != own) {
+        if !self.is_another_in_sync(partition) {
             tracing::error!(
                 topic,
                 partition = index,
                 reason = damaged.reason,
-                "records on disk are damaged, and no other replica is in sync: the partition is \
-                 offline. `ottla log dump` shows where. Restore the files or, to discard everything after \
+                "records on disk are damaged, and no other replica is in sync: this replica is \
+                 offline until one is. `ottla log dump` shows where. Restore the files or, to discard everything after \
                  the damage, stop the node, remove recovery-point-offset-checkpoint in the log directory, \
                  and start it again"
             );

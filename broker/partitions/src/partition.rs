@@ -21,6 +21,7 @@ use uuid::Uuid;
 
 use super::appends::{AckWait, is_lease_long_over};
 use super::delete_records::LowWatermarkWait;
+use super::directories::Damaged;
 use super::durability::SyncWait;
 use super::moves::Moving;
 use super::refused::RefusedBatches;
@@ -65,6 +66,8 @@ pub struct State {
     pub(super) is_short: bool,
     /// The log was found after a crash with nothing flushed, and has not caught up since.
     pub(super) was_never_flushed: bool,
+    /// The log stays closed and untouched until another replica is in sync.
+    pub(super) damaged: Option<Box<Damaged>>,
     /// A copy of the log is being made in another directory.
     pub moving: Option<Arc<Moving>>,
     /// In order of offsets: appends are.
@@ -143,6 +146,7 @@ impl Partition {
             log_dir,
             is_short: false,
             was_never_flushed: false,
+            damaged: None,
             moving: None,
             acks: VecDeque::new(),
             sync_waits: Vec::new(),

@@ -273,6 +273,18 @@ fn damage_below_the_recovery_point_is_replicated_again_when_others_have_it() {
     assert_eq!(partition.fetch_position(6).unwrap().offset, 0);
 }
 
+/// I29: the replica need not restart if the others get in sync only later.
+#[test]
+fn damage_below_the_recovery_point_is_replicated_again_once_others_have_it() {
+    let directory = tempfile::tempdir().unwrap();
+    damaged_below_the_recovery_point(directory.path());
+    let manager = start(directory.path(), &[]);
+    assert!(led(&manager, &[1], -1, 6).view().is_offline);
+    let partition = led(&manager, &[2], 2, 7);
+    assert_eq!(partition.fetch_position(7).unwrap().offset, 0);
+    assert_eq!(partition.absence(), None);
+}
+
 /// I28: a checkpoint that cannot be read costs time, and no directory.
 #[test]
 fn damaged_checkpoints_are_not_believed() {
