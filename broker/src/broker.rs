@@ -24,7 +24,6 @@ use ottla_api::options::BrokerOptions;
 use ottla_api::own_configs::OwnConfigs;
 use ottla_api::registry::RegistryQueues;
 use ottla_api::telemetry::Telemetry;
-use ottla_api::turns::Turns;
 use ottla_coordinator_runtime::groups::GroupService;
 use ottla_coordinator_runtime::schemas::{SchemaFoundation, SchemaService};
 use ottla_coordinator_runtime::share::{ShareFoundation, ShareService};
@@ -41,6 +40,7 @@ use ottla_partitions::directories::{CORDONED, Directories, OpenError, check_cord
 use ottla_partitions::{FetchSessions, ReplicaManager};
 use ottla_proto::controller::RegisterBrokerRequest;
 use ottla_security::publish::token_secret;
+use ottla_security::turns::Turns;
 use ottla_security::{Memory, NodeSecurity, SecurityError};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;

@@ -11,8 +11,8 @@ use axum::{Extension, Json, Router};
 use bytes::Bytes;
 use ottla_api::context::BrokerContext;
 use ottla_api::identity::Identity;
-use ottla_api::turns::{Asker, Turns};
 use ottla_registry::{BODY_BYTES_MAX, Call, Reason, Refusal};
+use ottla_security::turns::{Asker, Turns};
 use tokio::sync::Semaphore;
 
 /// Types of responses; we prefer the first.

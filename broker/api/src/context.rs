@@ -15,6 +15,7 @@ use ottla_metadata::config::DescribedConfig;
 use ottla_metadata::features::SupportedFeature;
 use ottla_metadata::image::{BrokerId, MetadataImage, PartitionImage};
 use ottla_partitions::{FetchSessions, ReplicaManager};
+use ottla_security::turns::Turns;
 use ottla_security::{NodeSecurity, TokenSecret};
 use ottla_wire::text::Text;
 
@@ -28,7 +29,6 @@ use crate::own_configs::OwnConfigs;
 use crate::quotas::Quotas;
 use crate::registry::RegistryQueues;
 use crate::telemetry::Telemetry;
-use crate::turns::Turns;
 
 /// A broker as clients of one listener reach it.
 #[derive(Debug, Clone)]

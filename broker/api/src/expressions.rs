@@ -8,10 +8,9 @@ use std::ops::Deref;
 use std::time::{Duration, Instant};
 
 use ottla_expression::Re2;
+use ottla_security::turns::{Asker, Turns};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
-
-use crate::turns::{Asker, Turns};
 
 /// How long one client's pattern is worked on before it is the next one's turn.
 const SLICE: Duration = Duration::from_millis(20);

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ottla_security::Principal;
+use ottla_security::turns::Asker;
 use ottla_wire::between_brokers::Sender;
 
 use crate::context::BrokerContext;
@@ -31,6 +32,12 @@ impl Identity {
 
     pub(crate) fn as_sender(&self) -> Sender {
         Sender { principal: self.principal.to_string().into(), host: (&*self.host).into() }
+    }
+}
+
+impl From<&Identity> for Asker {
+    fn from(identity: &Identity) -> Self {
+        Self::new(&identity.principal, &identity.host)
     }
 }
 

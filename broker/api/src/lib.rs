@@ -13,7 +13,6 @@
 //! | [`metrics`] | what is counted, and the page for Prometheus |
 //! | [`telemetry`] | metrics that clients send |
 //! | [`expressions`] | compares names with patterns that clients send |
-//! | [`turns`] | lets clients take turns with expensive work |
 //! | [`deleted_topics`] | names of topics that were deleted a short time ago, for clients that still ask for them |
 //! | [`departed`] | brokers that have just left, and the clients that still see them in metadata |
 //! | [`own_configs`] | checks whether this broker can still run after a change of its properties |
@@ -37,7 +36,6 @@ pub mod registry;
 pub mod relay;
 pub mod rights;
 pub mod telemetry;
-pub mod turns;
 
 pub use context::BrokerContext;
 pub use options::{AdvertisedListener, BrokerOptions};

@@ -11,6 +11,7 @@ use ottla_coordinator_runtime::schemas::REQUEST_TIMEOUT;
 use ottla_link::log_limit::{LogLimit, cut};
 use ottla_registry::{Call, Environment, Reason, Refusal, Registered, Registry, Request, Right};
 use ottla_schema::SchemaType;
+use ottla_security::turns::{Asker, Turns};
 use ottla_wire::between_brokers::ChangeSchemas;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -19,7 +20,6 @@ use crate::handlers::authorization::Operation;
 use crate::identity::Identity;
 use crate::quotas::QuotaKind;
 use crate::relay::CLIENT_ID;
-use crate::turns::{Asker, Turns};
 
 /// Pause before a change is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);

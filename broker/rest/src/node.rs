@@ -5,7 +5,7 @@ use std::hash::Hash;
 use std::sync::{Arc, Weak};
 
 use ottla_api::BrokerContext;
-use ottla_api::turns::{Asker, Turns};
+use ottla_security::turns::{Asker, Turns};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 

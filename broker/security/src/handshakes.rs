@@ -1,7 +1,8 @@
 //! Accepts connections to the gRPC and HTTP ports. TLS handshakes and everything else before the first request run for many
-//! connections in parallel, so none waits for another. Connections that send nothing can be closed.
+//! connections in parallel, and their addresses take turns with the work. Connections that send nothing can be closed.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_link::log_limit::LogLimit;
@@ -10,6 +11,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use crate::entrance::Port;
+use crate::turns::{Asker, Turns};
 use crate::{Entrance, Visitor};
 
 /// Connections whose handshake is done and that their server has not taken yet.
@@ -32,6 +34,7 @@ pub async fn accept<T, Handshake>(
 {
     static NOT_ACCEPTED: LogLimit = LogLimit::of_events();
     static TOO_SLOW: LogLimit = LogLimit::of_events();
+    let turns = Arc::new(Turns::for_handshakes());
     loop {
         let (socket, address) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -46,8 +49,9 @@ pub async fn accept<T, Handshake>(
         let leave = CancellationToken::new();
         let Some(guest) = Entrance::of_process().enter(address.ip(), port, leave) else { continue };
         let (sender, handshake) = (sender.clone(), handshake(Visitor::new(socket, guest, port), address));
+        let (turns, asker) = (Arc::clone(&turns), Asker::stranger(address.ip()));
         tokio::spawn(async move {
-            match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await {
+            match tokio::time::timeout(HANDSHAKE_TIMEOUT, turns.step_by_step(&asker, handshake)).await {
                 // Nobody takes it any more when the server has ended.
                 Ok(Some(ready)) => drop(sender.send(ready).await),
                 Ok(None) => {}

@@ -17,6 +17,7 @@
 //! | `peer` | connections to other brokers |
 //! | `entrance`, `visitor`, `memory`, `recipient`, `unread` | how many connections there can be, and how much those of strangers can use |
 //! | `handshakes` | accepts connections to the gRPC and HTTP ports |
+//! | [`turns`] | lets clients take turns with expensive work |
 //! | `failures` | slows down callers who guess passwords |
 //! | `login` | connections of all other clients |
 //! | `grpc` | TLS and SASL on the gRPC listener |
@@ -52,6 +53,7 @@ pub mod recipient;
 pub mod sasl;
 pub mod tls;
 pub mod tokens;
+pub mod turns;
 mod unread;
 pub mod visitor;
 

@@ -14,8 +14,8 @@ use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{HeaderMap, HeaderValue, Method, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use ottla_api::turns::Asker;
 use ottla_security::Unread;
+use ottla_security::turns::Asker;
 
 use super::answer::ApiError;
 use super::login::Caller;

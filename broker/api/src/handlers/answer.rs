@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use ottla_link::log_limit::LogLimit;
 use ottla_security::Principal;
+use ottla_security::turns::Asker;
 use ottla_wire::api::ApiKey;
 use ottla_wire::encode::{ErrorCounts, Segments, encode_counted_frame};
 use ottla_wire::error_code::ErrorCode;
@@ -137,6 +138,12 @@ pub struct Call {
     pub client_host: Arc<str>,
     /// Name of the listener that it came in by.
     pub listener: Arc<str>,
+}
+
+impl From<&Call> for Asker {
+    fn from(call: &Call) -> Self {
+        Self::new(&call.principal, &call.client_host)
+    }
 }
 
 impl Call {

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use ottla_coordinator::consumer_group::{ConsumerHeartbeat, ConsumerHeartbeatReply, PatternMatches};
 use ottla_metadata::features::GROUP_VERSION;
+use ottla_security::turns::Asker;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::ConsumerGroupHeartbeatRequest;
 
@@ -13,7 +14,6 @@ use super::authorization::Operation;
 use super::groups::client_of;
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
-use crate::turns::Asker;
 
 pub(super) fn handle(
     dispatcher: &Dispatcher,

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use ottla_link::log_limit::LogLimit;
 use ottla_partitions::{FoundOffset, Isolation, OffsetQuery};
+use ottla_security::turns::Asker;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::list_offsets_request::{Partition as AskedPartition, Topic as Asked};
 use ottla_wire::messages::list_offsets_response::{Partition, Topic};
@@ -16,7 +17,6 @@ use tokio::runtime::Handle;
 use super::authorization::{Access, Operation};
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
-use crate::turns::Asker;
 
 /// After so much time, a client's search lets those of others go on.
 const TURN_MAX: Duration = Duration::from_millis(100);

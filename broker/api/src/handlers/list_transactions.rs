@@ -5,6 +5,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use ottla_coordinator::transaction::{TransactionFilter, TransactionListing};
+use ottla_security::turns::Asker;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::list_transactions_response::TransactionState;
 use ottla_wire::messages::{ListTransactionsRequest, ListTransactionsResponse};
@@ -12,7 +13,6 @@ use ottla_wire::messages::{ListTransactionsRequest, ListTransactionsResponse};
 use super::authorization::{Operation, Resource};
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
-use crate::turns::Asker;
 
 pub(super) fn handle(
     dispatcher: &Dispatcher,

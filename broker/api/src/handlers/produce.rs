@@ -26,6 +26,7 @@ use ottla_partitions::{
     AckState, AppendedRecords, ClientAppend, ClientRequest, Partition, PartitionId, ProduceRefusal, Waiter,
 };
 use ottla_security::memory::Memory;
+use ottla_security::turns::Asker;
 use ottla_wire::encode::Records;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::produce_request::TopicData;
@@ -40,7 +41,6 @@ use super::produce_transactional::{Questions, Verified, has_transactional};
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
 use crate::quotas::QuotaKind;
-use crate::turns::Asker;
 
 /// From this version on, requests identify topics by id.
 const BY_ID_FROM: i16 = 13;

@@ -13,6 +13,7 @@ use ottla_coordinator::share_group::{
 use ottla_coordinator::share_state::{Command as StateCommand, FIRST_RECORD, NO_START_OFFSET, ShareKey};
 use ottla_link::log_limit::LogLimit;
 use ottla_metadata::features::SHARE_VERSION;
+use ottla_security::turns::Asker;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::ShareGroupHeartbeatRequest;
 use ottla_wire::text::Text;
@@ -21,7 +22,6 @@ use super::authorization::Operation;
 use super::groups::client_of;
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
-use crate::turns::Asker;
 
 /// Share-partitions of one group that are initialised at a time.
 const QUESTIONS_AT_ONCE: usize = 32;

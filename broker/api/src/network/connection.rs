@@ -17,6 +17,7 @@ use ottla_security::entrance::Guest;
 use ottla_security::memory::{Memory, STALL_BYTES, STALL_LOOK};
 use ottla_security::principal_mapping::CertifiedClient;
 use ottla_security::recipient::Recipient;
+use ottla_security::turns::{Asker, Turns};
 use ottla_security::{ListenerSecurity, Principal};
 use ottla_wire::api::ApiKey;
 use tokio::io::AsyncWriteExt;
@@ -35,7 +36,6 @@ use super::stream::{Stream, WriteSide};
 use super::writer::Outbox;
 use crate::handlers::{Answer, Client, Response};
 use crate::metrics::RequestTimes;
-use crate::turns::{Asker, Turns};
 
 /// Most requests of one connection that may wait at the same time. At this limit, the connection stops reading.
 const IN_FLIGHT_REQUESTS_MAX: usize = 128;
@@ -115,7 +115,7 @@ pub(crate) async fn serve(
 ) -> Ending {
     let stopping = guest.leave().clone();
     let opened = tokio::select! {
-        opened = open(socket, &context) => opened,
+        opened = open(socket, peer.ip(), &context) => opened,
         () = stopping.cancelled() => return Ending::Stopping,
     };
     let (mut stream, certified) = match opened {
@@ -171,13 +171,16 @@ pub(crate) async fn serve(
 /// Does the TLS handshake if the listener needs one, and returns who the client is if it has shown a certificate.
 async fn open(
     socket: TcpStream,
+    address: IpAddr,
     context: &ConnectionContext,
 ) -> Result<(Stream, Option<CertifiedClient>), Ending> {
+    static TURNS: LazyLock<Turns> = LazyLock::new(Turns::for_handshakes);
     let security = &context.security;
     let Some(config) = security.tls() else {
         return Ok((Stream::Plain(socket), None));
     };
-    let accepted = timeout(TLS_HANDSHAKE_MAX, TlsAcceptor::from(config).accept(socket)).await;
+    let (asker, handshake) = (Asker::stranger(address), TlsAcceptor::from(config).accept(socket));
+    let accepted = timeout(TLS_HANDSHAKE_MAX, TURNS.step_by_step(&asker, handshake)).await;
     let stream = match accepted {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => return Err(no_handshake(security, error.to_string())),

@@ -2,13 +2,15 @@
 
 use std::collections::HashMap;
 use std::fmt::Display;
+use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::{Arc, Weak};
+use std::task::{Context, Poll, Wake, Waker};
 
 use parking_lot::Mutex;
-use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{AcquireError, Notify, OwnedSemaphorePermit, Semaphore};
 
-use crate::handlers::Call;
-use crate::identity::Identity;
+use crate::entrance::network;
 
 /// Semaphores of clients that are kept before those that nobody uses are forgotten.
 const SEMAPHORES_KEPT: usize = 1_000;
@@ -23,25 +25,18 @@ const WAITING_KIB_MAX: u32 = 32 * 1024;
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Asker {
     user: String,
-    host: Arc<str>,
+    host: String,
 }
 
 impl Asker {
     /// `user`: a principal; `host`: its IP address.
     pub fn new(user: impl Display, host: impl Display) -> Self {
-        Self { user: user.to_string(), host: host.to_string().into() }
+        Self { user: user.to_string(), host: host.to_string() }
     }
-}
 
-impl From<&Call> for Asker {
-    fn from(call: &Call) -> Self {
-        Self { user: call.principal.to_string(), host: Arc::clone(&call.client_host) }
-    }
-}
-
-impl From<&Identity> for Asker {
-    fn from(identity: &Identity) -> Self {
-        Self { user: identity.principal.to_string(), host: Arc::clone(&identity.host) }
+    /// A client that has not logged in yet. All IPv6 addresses of one network are one client.
+    pub fn stranger(address: IpAddr) -> Self {
+        Self::new("", network(address))
     }
 }
 
@@ -71,6 +66,16 @@ impl ByAsker {
     }
 }
 
+/// Tells [`Turns::step_by_step`] that its work needs another turn.
+#[derive(Default)]
+struct CanGoOn(Notify);
+
+impl Wake for CanGoOn {
+    fn wake(self: Arc<Self>) {
+        self.0.notify_one();
+    }
+}
+
 /// See the module.
 #[derive(Debug)]
 pub struct Turns {
@@ -94,6 +99,14 @@ impl Turns {
         Self::new(WAITS_MAX, WAITS_PER_CLIENT_MAX)
     }
 
+    /// For [`Self::step_by_step`]. They leave half of the current runtime's threads to other work, if it has more than one.
+    pub fn for_handshakes() -> Self {
+        let threads =
+            tokio::runtime::Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers());
+        let at_once = (threads / 2).max(1);
+        Self::new(at_once, at_once)
+    }
+
     /// So many turns at the same time, and so many of one client.
     pub fn new(at_once: usize, of_one_client: usize) -> Self {
         Self {
@@ -106,6 +119,27 @@ impl Turns {
     /// Waits for a place in the client's own queue, and then for a turn. The turn ends with the permits.
     pub async fn take(&self, asker: &Asker) -> Result<[OwnedSemaphorePermit; 2], AcquireError> {
         Ok([self.first_in_queue(asker).await?, self.next().await?])
+    }
+
+    /// Runs work that both computes and waits for its client, such as a TLS handshake. Each step needs a turn; waiting does not.
+    ///
+    /// A stranger can make thousands of connections ready at once, and each costs a signature. Without turns, they would all be ahead
+    /// of Raft, leases and probes in the runtime's queue.
+    pub async fn step_by_step<T>(&self, asker: &Asker, work: impl Future<Output = T>) -> T {
+        let (mut work, can_go_on) = (pin!(work), Arc::new(CanGoOn::default()));
+        let waker = Waker::from(Arc::clone(&can_go_on));
+        loop {
+            // Nobody closes the semaphores, so this does not fail.
+            let turn = self.take(asker).await;
+            let step = work.as_mut().poll(&mut Context::from_waker(&waker));
+            // The runtime looks at its sockets and timers, and runs what is ready, before the next turn begins.
+            tokio::task::yield_now().await;
+            drop(turn);
+            if let Poll::Ready(output) = step {
+                return output;
+            }
+            can_go_on.0.notified().await;
+        }
     }
 
     /// Waits until the earlier requests of the same client leave it a place. Only then may it wait for turns.
@@ -128,7 +162,10 @@ impl Turns {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
     use futures_util::FutureExt;
+    use tokio::sync::watch;
 
     use super::*;
 
@@ -146,6 +183,34 @@ mod tests {
         assert!(of_bob.is_some() && begin(&bob).is_none(), "all turns are taken");
         drop(of_alice);
         assert!(begin(&alice).is_some());
+    }
+
+    #[tokio::test]
+    async fn a_burst_of_handshakes_delays_neither_other_tasks_nor_other_clients() {
+        let (turns, done) = (Arc::new(Turns::for_handshakes()), Arc::new(AtomicUsize::new(0)));
+        let handshake = |address: [u8; 4], message: watch::Receiver<bool>| {
+            let (turns, done, mut message) = (Arc::clone(&turns), Arc::clone(&done), message);
+            tokio::spawn(async move {
+                let work = async {
+                    message.wait_for(|has_arrived| *has_arrived).await.unwrap();
+                    done.fetch_add(1, Ordering::Relaxed)
+                };
+                turns.step_by_step(&Asker::stranger(address.into()), work).await
+            })
+        };
+        let (last_byte, of_burst) = watch::channel(false);
+        let burst: Vec<_> = (0..1_000).map(|_| handshake([10, 0, 0, 1], of_burst.clone())).collect();
+        // Connections that wait for their client hold no turn.
+        assert_eq!(handshake([10, 0, 0, 1], watch::channel(true).1).await.unwrap(), 0);
+        last_byte.send_replace(true);
+        let seen = Arc::clone(&done);
+        let other_task = tokio::spawn(async move { seen.load(Ordering::Relaxed) });
+        let other_client = handshake([10, 0, 0, 2], watch::channel(true).1);
+        let ahead = (other_task.await.unwrap(), other_client.await.unwrap());
+        assert!(ahead.0 < 50 && ahead.1 < 50, "handshakes that came first: {ahead:?}");
+        for handshake in burst {
+            handshake.await.unwrap();
+        }
     }
 
     #[test]
