@@ -13,7 +13,8 @@ use super::records::{self, own};
 use super::timers::{Deadline, TimerKey, TimerKind};
 use super::{
     GROUP_MEMBERS_BYTES_MAX, GroupCoordinator, GroupState, MEMBER_PROTOCOLS_BYTES_MAX, MEMBER_PROTOCOLS_MAX,
-    MEMBERS_PER_GROUP_MAX, NEW_MEMBER_JOIN_TIMEOUT_MS, PENDING_MEMBERS_PER_GROUP_MAX, Then, Turn,
+    MEMBERS_PER_GROUP_MAX, NEW_MEMBER_JOIN_TIMEOUT_MS, PENDING_MEMBERS_PER_GROUP_MAX,
+    PROTOCOL_TYPE_BYTES_MAX, Then, Turn,
 };
 use crate::memory;
 
@@ -43,6 +44,7 @@ impl GroupCoordinator {
         } else if !session.contains(&command.session_timeout_ms) {
             Some(ErrorCode::InvalidSessionTimeout)
         } else if command.protocols.len() > MEMBER_PROTOCOLS_MAX
+            || command.protocol_type.len() > PROTOCOL_TYPE_BYTES_MAX
             || command.protocols.iter().map(size).sum::<usize>() > MEMBER_PROTOCOLS_BYTES_MAX
         {
             Some(ErrorCode::InvalidRequest)

@@ -85,6 +85,9 @@ pub const MEMBERS_PER_GROUP_MAX: usize = 100_000;
 pub const PENDING_MEMBERS_PER_GROUP_MAX: usize = 10_000;
 /// Bytes of a group's id. A group with a longer one is not made: INVALID_GROUP_ID. Each record about the group repeats its id.
 pub const GROUP_ID_BYTES_MAX: usize = 8_192;
+/// Bytes of a classic group's protocol type, such as `consumer`. A longer one is refused with INVALID_REQUEST. An empty group keeps its
+/// type, so the type must fit into the fixed estimate for a group.
+pub const PROTOCOL_TYPE_BYTES_MAX: usize = 255;
 /// Protocols of one member. One more is refused with INVALID_REQUEST.
 pub const MEMBER_PROTOCOLS_MAX: usize = 100;
 /// Estimated memory for all members of one classic group. One that would need more is refused with GROUP_MAX_SIZE_REACHED: a record about the

@@ -24,7 +24,7 @@ fn a_lone_member_joins_syncs_and_beats() {
 #[test]
 fn joins_are_refused_with_the_code_of_their_fault() {
     type Change = fn(&mut Join);
-    let cases: [(&str, Change, ErrorCode); 11] = [
+    let cases: [(&str, Change, ErrorCode); 12] = [
         ("empty group id", |j| j.group_id = text(""), ErrorCode::InvalidGroupId),
         ("session too short", |j| j.session_timeout_ms = 5_999, ErrorCode::InvalidSessionTimeout),
         ("session too long", |j| j.session_timeout_ms = 1_800_001, ErrorCode::InvalidSessionTimeout),
@@ -39,6 +39,11 @@ fn joins_are_refused_with_the_code_of_their_fault() {
         (
             "too many protocols",
             |j| j.protocols = vec![j.protocols[0].clone(); MEMBER_PROTOCOLS_MAX + 1],
+            ErrorCode::InvalidRequest,
+        ),
+        (
+            "protocol type too long",
+            |j| j.protocol_type = text(&"p".repeat(crate::group::PROTOCOL_TYPE_BYTES_MAX + 1)),
             ErrorCode::InvalidRequest,
         ),
         (
