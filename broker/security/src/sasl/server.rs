@@ -283,7 +283,9 @@ impl Authenticator {
         };
         // If the user does not exist, we still ask for a proof, which no password can give. So nobody can find out which users
         // exist. We invent the credential for every user, because the time of the answer would tell it otherwise.
-        let decoy = credentials.decoy(&first.user, scram);
+        // A token gets another salt than the user of the same name. Otherwise, equal salts would show that there is no such user.
+        let prefix = if first.token_auth { "token " } else { "" };
+        let decoy = credentials.decoy(&format!("{prefix}{}", first.user), scram);
         let (credential, identity) = found.unwrap_or_else(|| {
             (decoy, Identity { principal: Principal::user(first.user.as_str()), expires_at_ms: None })
         });

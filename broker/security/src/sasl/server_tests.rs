@@ -139,6 +139,23 @@ fn a_user_who_is_not_there_is_answered_as_one_with_a_wrong_password() {
 }
 
 #[test]
+fn asking_for_a_token_of_the_same_name_does_not_show_whether_a_user_exists() {
+    let challenge = |user: &str, by_token| {
+        let mut server = authenticator("0");
+        continued(server.step(handshake("SCRAM-SHA-256", 1), NOW_MS));
+        let client = ClientExchange::start(ScramMechanism::Sha256, user, "nonce", by_token);
+        let answer = continued(server.step(token(&client.first(), 2), NOW_MS));
+        let challenge: SaslAuthenticateResponse = body(ApiKey::SaslAuthenticate, 2, answer);
+        let text = String::from_utf8(challenge.auth_bytes.to_vec()).unwrap();
+        text.split_once(",s=").unwrap().1.to_owned()
+    };
+    for user in ["root", "nobody"] {
+        assert_ne!(challenge(user, true), challenge(user, false));
+        assert_eq!(challenge(user, true), challenge(user, true));
+    }
+}
+
+#[test]
 fn a_delegation_token_signs_in_as_its_owner() {
     let secret = crate::TokenSecret::new("cluster-secret").unwrap();
     let credential = secret.credential("id-1", Principal::user("owner"), NOW_MS + 700);
