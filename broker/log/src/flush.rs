@@ -126,6 +126,14 @@ impl Log {
         Ok(ticket)
     }
 
+    /// The flush of a young log, which no setting has asked for. It leaves the recovery point where it is, so that recovery treats the
+    /// log like any other that was never flushed: a damaged end is a torn write, as in Kafka.
+    pub fn begin_first_flush(&mut self) -> Result<FlushTicket, LogError> {
+        let mut ticket = self.begin_flush()?;
+        ticket.target = self.recovery_point;
+        Ok(ticket)
+    }
+
     /// Files that were written to since the recovery point.
     fn collect_unsynced(&mut self, ticket: &mut FlushTicket) -> Result<(), LogError> {
         if self.recovery_point < self.end_offset {

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use ottla_log::Log;
+use ottla_log::{FlushTicket, Log, LogError};
 use ottla_replica::Input;
 use ottla_wire::error_code::ErrorCode;
 
@@ -78,9 +78,13 @@ impl Partition {
     /// Brings all that was appended to the disk. Blocks: only on a blocking thread. False: the disk is full, and it is to be tried
     /// again.
     pub fn sync(&self) -> bool {
+        self.sync_with(Log::begin_flush)
+    }
+
+    pub(super) fn sync_with(&self, begin: fn(&mut Log) -> Result<FlushTicket, LogError>) -> bool {
         let (log_dir, begun) = {
             let mut state = self.lock();
-            (Arc::clone(&state.log_dir), state.log.as_deref_mut().map(Log::begin_flush))
+            (Arc::clone(&state.log_dir), state.log.as_deref_mut().map(begin))
         };
         // Appends go on while the disk is at work.
         let synced = match begun {

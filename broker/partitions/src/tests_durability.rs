@@ -163,9 +163,10 @@ fn closed_segments_are_flushed_whatever_the_settings() {
     for _ in 0..5 {
         partition.append_as_leader(large.clone(), 1, Clock::wall_ms()).unwrap();
         partition.flush_if_due(Clock::wall_ms());
+        assert!(!partition.lock().log.as_ref().unwrap().is_young(), "a new log is flushed once");
         recovery_points.push(partition.lock().log.as_ref().unwrap().recovery_point());
     }
-    assert_eq!(recovery_points, [1, 1, 1, 4, 4], "a new log, and then closed segments of more than 1 MiB");
+    assert_eq!(recovery_points, [0, 0, 3, 3, 3], "only closed segments of more than 1 MiB move it");
 }
 
 /// The same where the setting is new: what was appended before is waited for too.

@@ -79,9 +79,11 @@ impl Partition {
     /// takes the end of a log, and not the file that says whose it is, nor its directory. It also syncs closed segments, as Kafka
     /// does: after a crash, only the rest has to be read.
     pub fn flush_if_due(&self, now_ms: i64) {
-        let is_needed = |log: &Log| log.is_young() || log.has_unsynced_segments();
-        if self.lock().log.as_deref().is_some_and(is_needed) {
-            self.sync();
+        let needs = self.lock().log.as_deref().map(|log| (log.has_unsynced_segments(), log.is_young()));
+        match needs {
+            Some((true, _)) => _ = self.sync(),
+            Some((false, true)) => _ = self.sync_with(Log::begin_first_flush),
+            _ => {}
         }
         let flushed_ms = self.flushed_ms.load(Ordering::Relaxed);
         let is_due = flushed_ms != i64::MIN && now_ms.saturating_sub(flushed_ms) >= self.rules().flush_ms();
