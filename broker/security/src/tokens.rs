@@ -8,7 +8,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use base64::Engine;
-use base64::engine::general_purpose::STANDARD as BASE64;
+use base64::engine::general_purpose::{STANDARD as BASE64, URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use ottla_metadata::credentials::DelegationToken;
 use ottla_metadata::image::MetadataImage;
@@ -17,6 +17,16 @@ use ring::hmac;
 
 use super::credentials::TokenCredential;
 use super::principal::Principal;
+
+/// A random ID for a new token. People pass it on command lines, so it never begins with a dash, as in Kafka.
+pub fn new_id() -> String {
+    loop {
+        let id = URL_SAFE_NO_PAD.encode(rand::random::<[u8; 16]>());
+        if !id.starts_with('-') {
+            return id;
+        }
+    }
+}
 
 /// The secret that all brokers of a cluster share. Clones share what they have computed.
 #[derive(Clone)]
@@ -80,6 +90,11 @@ mod tests {
     use ottla_proto::metadata::metadata_record::Record;
 
     use super::*;
+
+    #[test]
+    fn the_id_of_a_token_does_not_look_like_an_option() {
+        assert!((0..2_000).map(|_| new_id()).all(|id| id.len() == 22 && !id.starts_with('-')));
+    }
 
     #[test]
     fn the_hmac_follows_from_the_id_and_the_secret() {

@@ -2,8 +2,6 @@
 
 use std::collections::HashSet;
 
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ottla_api::context::BrokerContext;
 use ottla_api::handlers::authorization::Operation;
 use ottla_metadata::credentials::{DelegationToken, Principal as Owner};
@@ -13,7 +11,6 @@ use ottla_proto::controller;
 use ottla_security::{Principal, TokenSecret};
 use ottla_wire::error_code::ErrorCode;
 use tonic::{Code, Request, Status};
-use uuid::Uuid;
 
 use super::access::permit;
 use super::{AdminService, status};
@@ -76,7 +73,7 @@ impl AdminService {
             permit(access.user(Operation::CreateTokens, &owner.to_string()))?;
         }
         let renewers = request.renewers.iter().map(|text| principal(text)).collect::<Result<Vec<_>, _>>()?;
-        let id = URL_SAFE_NO_PAD.encode(Uuid::new_v4().as_bytes());
+        let id = ottla_security::tokens::new_id();
         let command = controller::CreateDelegationToken {
             token_id: id.clone(),
             owner: Some(owner.to_proto()),

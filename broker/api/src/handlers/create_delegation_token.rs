@@ -3,15 +3,12 @@
 
 use std::sync::Arc;
 
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ottla_metadata::credentials::Principal as Owner;
 use ottla_proto::controller as proto;
 use ottla_proto::metadata as records;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{CreateDelegationTokenRequest, CreateDelegationTokenResponse};
 use ottla_wire::text::Text;
-use uuid::Uuid;
 
 use super::authorization::Operation;
 use super::delegation_tokens::{carry_out, check_offered, requester, requester_of};
@@ -71,7 +68,7 @@ async fn create(
     owner: &Owner,
 ) -> Result<Created, ErrorCode> {
     let secret = check_offered(context, call)?;
-    let token_id = URL_SAFE_NO_PAD.encode(Uuid::new_v4().as_bytes());
+    let token_id = ottla_security::tokens::new_id();
     let command = proto::CreateDelegationToken {
         token_id: token_id.clone(),
         owner: Some(owner.to_proto()),
