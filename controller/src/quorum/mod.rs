@@ -24,6 +24,7 @@ use std::time::Duration;
 use openraft::ChangeMembers;
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{ClientWriteError, RaftError};
 use ottla_metadata::features::own_ranges;
 use ottla_proto::controller as proto;
 use ottla_wire::error_code::ErrorCode;
@@ -32,7 +33,7 @@ use tokio::time::Instant;
 
 use crate::leadership::Leadership;
 use crate::network::Network;
-use crate::types::{Membership, Node, Raft, RaftId};
+use crate::types::{Membership, Node, Raft, RaftId, TypeConfig};
 
 /// How often the progress of a change is looked at.
 const LOOK: Duration = Duration::from_millis(20);
@@ -40,7 +41,7 @@ const LOOK: Duration = Duration::from_millis(20);
 const OBSERVERS_MAX: usize = 64;
 
 /// What openraft says of its own state.
-pub(super) type Metrics = openraft::RaftMetrics<crate::types::TypeConfig>;
+pub(super) type Metrics = openraft::RaftMetrics<TypeConfig>;
 
 /// Why a change was not made: Kafka's code and what to do.
 #[derive(Debug, Clone)]
@@ -56,6 +57,17 @@ impl Refusal {
 
     fn failed(error: impl std::fmt::Display) -> Self {
         Self::new(ErrorCode::UnknownServerError, error.to_string())
+    }
+
+    /// Raft also refuses a leader that has not heard from a majority lately. With NOT_CONTROLLER, the caller asks again.
+    fn of_change(error: &RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Self {
+        match error {
+            RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => Self::new(
+                ErrorCode::NotController,
+                "this controller is not the leader, or a majority of the voters is not responding",
+            ),
+            error => Self::failed(error),
+        }
     }
 }
 
@@ -292,7 +304,7 @@ impl QuorumChanges {
             return Ok(());
         }
         let nothing = ChangeMembers::AddVoterIds(BTreeSet::new());
-        self.raft.change_membership(nothing, true).await.map(drop).map_err(Refusal::failed)
+        self.raft.change_membership(nothing, true).await.map(drop).map_err(|error| Refusal::of_change(&error))
     }
 
     /// Has a controller follow the log, at this address.
@@ -321,7 +333,7 @@ impl QuorumChanges {
             Some(_) => ChangeMembers::SetNodes(nodes),
             None => ChangeMembers::AddNodes(nodes),
         };
-        self.raft.change_membership(change, true).await.map_err(Refusal::failed)?;
+        self.raft.change_membership(change, true).await.map_err(|error| Refusal::of_change(&error))?;
         self.network.learn(self.metrics().membership_config.membership());
         tracing::info!(controller = %id, %endpoint, "follows the quorum");
         Ok(())
@@ -411,7 +423,11 @@ impl QuorumChanges {
 
     async fn replace_voters(&self, voters: BTreeSet<RaftId>, retain: bool) -> Result<(), Refusal> {
         let change = ChangeMembers::ReplaceAllVoters(voters);
-        self.raft.change_membership(change, retain).await.map(drop).map_err(Refusal::failed)
+        self.raft
+            .change_membership(change, retain)
+            .await
+            .map(drop)
+            .map_err(|error| Refusal::of_change(&error))
     }
 
     /// A quorum that could not decide any more once the change is made is not made. Those that remain are asked: one that
