@@ -221,7 +221,10 @@ fn unread_answers_on_the_grpc_port_count_too() {
     let refused = runtime.block_on(async {
         let mut calls = Vec::new();
         for _ in 0..5 {
-            let channel = Endpoint::from_shared(endpoint.clone()).unwrap().connect().await.unwrap();
+            // Smaller than one answer. A busy node answers only a few calls, and they would all fit into the default window.
+            let endpoint =
+                Endpoint::from_shared(endpoint.clone()).unwrap().initial_stream_window_size(16_384);
+            let channel = endpoint.connect().await.unwrap();
             for _ in 0..200 {
                 let mut client = Grpc::new(channel.clone());
                 calls.push(tokio::spawn(async move {
