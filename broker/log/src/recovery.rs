@@ -455,8 +455,7 @@ fn finish_all_swaps(directory: &Path) -> Result<Files, LogError> {
 }
 
 /// Removes what is left of a missing segment, and those behind it: readers would skip what was in it.
-/// The last ones go first, so after a crash, it is still
-/// the first one that is missing.
+/// The last ones go first, so after a crash, it is still the first one that is missing.
 fn remove_behind(
     directory: &Path,
     bases: &mut Vec<i64>,

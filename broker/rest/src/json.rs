@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 
 use crate::error::{Code, Result};
 
-/// Not for types that contain a `Value`: see [`tree`].
+/// Not for types that contain a `Value`, because nothing here limits the size of its tree. Use `RawValue` instead.
 pub(crate) fn parse<'a, T: Deserialize<'a>>(text: &'a [u8]) -> Result<T> {
     ottla_json::from_slice(text).map_err(|error| {
         if error.is_data() {

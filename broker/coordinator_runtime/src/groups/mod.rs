@@ -36,8 +36,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::client_memory::ClientMemory;
 use crate::memory::CoordinatorMemory;
-use crate::shard::reply_of;
-use crate::shard::{Shard, WrittenMarker};
+use crate::shard::{Shard, WrittenMarker, reply_of};
 use crate::shards::Shards;
 
 use creations::TopicCreations;

@@ -35,8 +35,7 @@ use tokio_util::task::TaskTracker;
 use crate::client_memory::{ClientMemory, ShardMemory};
 use crate::groups::GroupService;
 use crate::peers::Peers;
-use crate::shard::Shard;
-use crate::shard::reply_of;
+use crate::shard::{Shard, reply_of};
 use crate::shards::Shards;
 
 use markers::MarkerSender;
