@@ -32,6 +32,8 @@ struct Failed {
     delay: Duration,
     /// When the next attempt is due, where attempts are held back.
     next: Instant,
+    /// The time between `next` and the attempt before it.
+    gap: Duration,
 }
 
 impl Failed {
@@ -49,7 +51,7 @@ impl<S: Copy + Eq + Hash> Failures<S> {
                 self.0.remove(&oldest);
             }
         }
-        let first = Failed { count: 0, last: now, delay: base, next: now };
+        let first = Failed { count: 0, last: now, delay: base, next: now, gap: base };
         let failed = self.0.entry(source).or_insert(first);
         if now.saturating_duration_since(failed.last) > MEMORY {
             failed.count = 0;
@@ -70,8 +72,8 @@ impl<S: Copy + Eq + Hash> Failures<S> {
         self.0.get(&source).is_some_and(|failed| failed.is_guessing(now))
     }
 
-    /// How long a further attempt has to wait before it is looked at; each takes a place behind the one before it, so that many at
-    /// once are not faster. `None`: longer than `pause_max`, and it takes no place.
+    /// How long a further attempt has to wait before it is looked at. Each takes a place behind the one before it, as if that one had
+    /// failed already, so that many at once are not faster. `None`: longer than `pause_max`, and it takes no place.
     pub fn pause(&mut self, source: S, now: Instant, pause_max: Duration) -> Option<Duration> {
         let Some(failed) = self.0.get_mut(&source).filter(|failed| failed.is_guessing(now)) else {
             return Some(Duration::ZERO);
@@ -81,7 +83,9 @@ impl<S: Copy + Eq + Hash> Failures<S> {
         if pause > pause_max {
             return None;
         }
-        failed.next = at + failed.delay;
+        let gap = if pause.is_zero() { Duration::ZERO } else { (failed.gap * 2).min(DELAY_MAX) };
+        failed.gap = gap.max(failed.delay);
+        failed.next = at + failed.gap;
         Some(pause)
     }
 }
@@ -123,6 +127,17 @@ mod tests {
         assert_eq!(failures.pause(IpAddr::from([10, 0, 0, 2]), now, max), Some(Duration::ZERO));
         assert_eq!(failures.pause(address, now + MEMORY * 2, max), Some(Duration::ZERO));
         assert!(failures.is_guessing(address, now) && !failures.is_guessing(address, now + MEMORY * 2));
+    }
+
+    #[test]
+    fn a_burst_does_not_keep_the_short_delay_of_its_beginning() {
+        let mut failures = Failures::default();
+        let (address, base, now) = (IpAddr::from([10, 0, 0, 1]), Duration::from_millis(100), Instant::now());
+        for _ in 0..=FREE_COUNT {
+            failures.count(address, base, now);
+        }
+        let pauses = (0..100).map_while(|_| failures.pause(address, now, Duration::from_secs(5)));
+        assert_eq!(pauses.map(|pause| pause.as_millis()).collect::<Vec<_>>(), [0, 200, 600, 1400, 3000, 5000]);
     }
 
     #[test]

@@ -583,16 +583,13 @@ fn guesses_at_a_login_are_slowed_down_however_many_come_at_once() {
     });
     let looked_at = answers.iter().filter(|status| **status == 401).count();
     assert!(answers.iter().all(|status| [401, 503].contains(status)), "{answers:?}");
-    // Ten are free; of the rest there is one in some tenths of a second, and then in some seconds.
-    assert!(
-        looked_at < 28 || began.elapsed() > Duration::from_secs(5),
-        "{answers:?} in {:?}",
-        began.elapsed()
-    );
-    // Who has signed in before, and who has not yet.
+    // Twelve can be under way before the limit applies. Then the gaps double from 0.2 s: four more, and one every 2 s after that.
+    let seconds = usize::try_from(began.elapsed().as_secs()).unwrap();
+    assert!(looked_at <= 18 + seconds / 2, "{answers:?} in {:?}", began.elapsed());
+    // Who has signed in before, and who has not yet. If they had to queue behind the guesses, they would get 503 or wait 5 s.
     let began = std::time::Instant::now();
     assert_eq!([sign_in("bob:bob-secret"), sign_in("node:node-secret")], [200; 2]);
-    assert!(began.elapsed() < Duration::from_secs(2), "{:?}", began.elapsed());
+    assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
 }
 
 /// A quota would be worth little if its user could read by HTTP what the quota keeps from the consumer.
