@@ -22,6 +22,12 @@ fn prepare() -> (Cluster, usize) {
     cluster.create_topic("t", 1, 3, &["min.insync.replicas=2"]).unwrap();
     cluster.await_in_sync("t", 3, PATIENCE).unwrap();
     let leader = usize::try_from(cluster.leader("t", 0).unwrap() - 1).unwrap();
+    // Node 1 has said all this. The leader may learn of the topic later.
+    let server = cluster.nodes[leader].grpc();
+    eventually(PATIENCE, "the leader knows the topic", || {
+        ottla_tests::ottla(&["--server", &server, "topic", "describe", "t"], b"")?.ok().map(Some)
+    })
+    .unwrap();
     (cluster, leader)
 }
 
@@ -32,7 +38,8 @@ fn write_elsewhere(cluster: &Cluster, asleep: usize, value: &str) -> Instant {
             if at == asleep {
                 continue;
             }
-            let Ok(mut connection) = Connection::open(&node.kafka(), Duration::from_secs(5)) else {
+            // A write that is given up too soon and sent again would be there twice.
+            let Ok(mut connection) = Connection::open(&node.kafka(), PATIENCE / 2) else {
                 continue;
             };
             if connection.produce("t", 0, -1, value).is_ok_and(|produced| produced.error == ErrorCode::None) {

@@ -128,7 +128,7 @@ fn resident(process: u32) -> u64 {
 
 fn get(address: &str, path: &str) -> std::io::Result<String> {
     let mut stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(Duration::from_secs(5)))?;
+    stream.set_read_timeout(Some(Duration::from_secs(20)))?;
     write!(stream, "GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;
     let mut text = String::new();
     stream.read_to_string(&mut text)?;
@@ -159,8 +159,12 @@ fn silent_connections_take_nothing_from_others() {
         let name = format!("t{}", address.rsplit_once(':').unwrap().1);
         cluster.create_topic(&name, 5, 1, &[]).unwrap();
         if address != &kafka {
-            std::thread::sleep(Duration::from_secs(3));
-            assert!(held.iter_mut().all(is_closed), "silent connections to {address} stay");
+            // Less than the 30 s that a connection gets once it has sent a byte.
+            let what = format!("silent connections to {address} are closed");
+            ottla_tests::eventually(Duration::from_secs(15), &what, || {
+                Ok(held.iter_mut().all(is_closed).then_some(()))
+            })
+            .unwrap();
         }
     }
     assert!(cluster.nodes[0].is_running());

@@ -269,14 +269,20 @@ fn a_leader_that_stood_still_soon_knows_who_leads() {
         let others: Vec<String> =
             cluster.nodes.iter().filter(|node| node.id != paused).map(ottla_tests::Node::grpc).collect();
         let server = others.join(",");
-        let now = eventually(LIMIT, "another leads", || {
-            let quorum = ottla(&["--server", &server, "quorum", "status", "--output", "json"], b"")?.ok()?;
-            let leader = quorum.json()?["leader_id"].as_i64().unwrap_or(-1);
-            Ok((leader >= 0 && leader != i64::from(paused)).then_some(leader))
-        })
-        .unwrap();
+        let successor = || {
+            eventually(LIMIT, "another leads", || {
+                let quorum =
+                    ottla(&["--server", &server, "quorum", "status", "--output", "json"], b"")?.ok()?;
+                let leader = quorum.json()?["leader_id"].as_i64().unwrap_or(-1);
+                Ok((leader >= 0 && leader != i64::from(paused)).then_some(leader))
+            })
+            .unwrap()
+        };
+        successor();
         // Shorter and longer than a broker's session.
         std::thread::sleep(Duration::from_secs(6 * round));
+        // On a busy machine the two may have held another election meanwhile.
+        let now = successor();
         cluster.node(paused).unwrap().resume().unwrap();
         let (own, began) = (cluster.node(paused).unwrap().grpc(), Instant::now());
         let mut missing = Duration::ZERO;

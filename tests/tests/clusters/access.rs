@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_tests::{Cluster, Connection, Output, ottla};
+use ottla_tests::{Cluster, Connection, Output, eventually, ottla};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::create_acls_request::Creation;
 use ottla_wire::messages::fetch_request::{Partition, Topic};
@@ -168,6 +168,15 @@ fn users_sign_in_to_the_admin_plane_and_to_brokers() {
         assert!(refused.stderr.contains(why), "{line}: {}", refused.stderr);
     }
     ok(&cluster, &format!("{as_node} acl add --principal User:alice --topic orders --operation read,write"));
+    // Each node learns of the rule at its own pace, and clients do not try again after a refusal.
+    for node in &cluster.nodes {
+        let line = format!("--server {} {as_alice} topic describe orders", node.grpc());
+        let words: Vec<&str> = line.split(' ').collect();
+        eventually(Duration::from_secs(30), "every node knows the rule", || {
+            ottla(&words, b"")?.ok().map(Some)
+        })
+        .unwrap();
+    }
     for mechanism in ["SCRAM-SHA-256", "SCRAM-SHA-512"] {
         let line = format!("{as_alice} --sasl-mechanism {mechanism} topic describe orders");
         assert!(ok(&cluster, &line).contains("orders"));

@@ -100,7 +100,18 @@ fn traffic_and_replicas_are_counted_where_they_are() {
     let pages = |cluster: &Cluster| -> BTreeMap<i32, BTreeMap<String, String>> {
         cluster.nodes.iter().map(|node| (node.id, scrape(node.http_port))).collect()
     };
-    let found = pages(&cluster);
+    let lags = |page: &BTreeMap<String, String>| {
+        page.keys().filter(|name| name.starts_with("ottla_controller_raft_follower_lag{")).count()
+    };
+    // After a stall the quorum holds an election. Meanwhile the pages show no leader, or two.
+    let found = eventually(Duration::from_secs(30), "one controller leads, and two follow it", || {
+        let found = pages(&cluster);
+        let active = found.values().filter(|page| page["ottla_controller_active"] == "1").count();
+        let followers: usize = found.values().map(lags).sum();
+        anyhow::ensure!((active, followers) == (1, 2), "{active} lead, {followers} follow");
+        Ok(Some(found))
+    })
+    .unwrap();
     for (id, page) in &found {
         let produced = if *id == leader { "3" } else { "0" };
         assert_eq!(page["ottla_topic_produced_records_total{topic=\"t\"}"], produced, "node {id}");
@@ -110,7 +121,6 @@ fn traffic_and_replicas_are_counted_where_they_are() {
         assert_eq!(page["ottla_controller_offline_partitions"], "0", "node {id}");
     }
     assert_ne!(found[&leader]["ottla_topic_fetched_bytes_total{topic=\"t\"}"], "0");
-    assert_eq!(found.values().filter(|page| page["ottla_controller_active"] == "1").count(), 1);
     let offsets = found.values().map(|page| page["ottla_committed_offsets"].parse::<u32>().unwrap());
     assert_eq!(offsets.sum::<u32>(), 1, "the group's coordinator has it");
     for kind in ["request_queue", "request_handling", "request_remote", "response_send", "request"] {
@@ -142,10 +152,6 @@ fn traffic_and_replicas_are_counted_where_they_are() {
     for name in ["ottla_at_min_isr_partitions", "ottla_controller_unclean_leader_elections_total"] {
         assert_eq!(page[name], "0", "{name}");
     }
-    let lags = |page: &BTreeMap<String, String>| {
-        page.keys().filter(|name| name.starts_with("ottla_controller_raft_follower_lag{")).count()
-    };
-    assert_eq!(found.values().map(lags).sum::<usize>(), 2, "of the two that follow, where the third leads");
     // Nothing of a produce is left waiting; followers' fetches nearly always wait.
     assert_eq!(page["ottla_requests_waiting{api=\"Produce\"}"], "0");
     for name in ["ottla_connections", "ottla_listener_connections{listener=\"PLAINTEXT\"}"] {

@@ -65,6 +65,11 @@ fn three_nodes_keep_everything_when_the_leader_dies() {
     .unwrap();
 }
 
+/// How often a node has finished starting.
+fn times_ready(node: &ottla_tests::Node) -> usize {
+    node.log().matches("ready node=").count()
+}
+
 /// A controller that has lost its quorum fences nobody: brokers that are alive when the quorum is back continue to lead. (Once, a
 /// controller that was alone wrote "fenced" for the broker next to it, and the quorum committed that later.)
 #[test]
@@ -93,9 +98,16 @@ fn the_survivor_of_a_lost_quorum_goes_on_leading() {
             cluster.node(*id).unwrap().kill().unwrap();
         }
         std::thread::sleep(Duration::from_secs(2));
+        let starts: Vec<usize> = cluster.nodes.iter().map(times_ready).collect();
         for id in &others {
             cluster.node(*id).unwrap().start().unwrap();
         }
+        // The survivor's metadata still says that the others run, so only they can tell when they are back.
+        eventually(Duration::from_secs(60), "the others are back", || {
+            let mut nodes = cluster.nodes.iter().zip(&starts);
+            Ok(nodes.all(|(node, count)| node.id == survivor || times_ready(node) > *count).then_some(()))
+        })
+        .unwrap();
         cluster.await_brokers(3).unwrap();
         std::thread::sleep(Duration::from_secs(1));
         let now = cluster.partition(&topic, 0).unwrap();

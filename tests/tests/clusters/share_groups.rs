@@ -230,13 +230,14 @@ fn two_members_share_a_partition_and_what_one_leaves_goes_to_the_other() {
     let id = join(&mut cluster, group, "a", topic).unwrap();
     join(&mut cluster, group, "b", topic).unwrap();
     let of = (topic, id);
+    // Both connect first: that runs a command, which can take as long as a lock lasts.
     let mut a = Member::at_leader(&mut cluster, group, "a", of).unwrap();
+    let mut b = Member::at_leader(&mut cluster, group, "b", of).unwrap();
     let first = eventually(PATIENCE, "records are given", || {
         Ok(Some(a.acquire()?).filter(|acquired| !acquired.is_empty()))
     })
     .unwrap();
     assert_eq!(first, [(0, 6, 1)]);
-    let mut b = Member::at_leader(&mut cluster, group, "b", of).unwrap();
     let second = b.acquire().unwrap();
     assert_eq!(second, [(7, 13, 1)], "what a has, b is not given");
     assert_eq!(b.say(0, 6, ACCEPT).unwrap(), 121, "INVALID_RECORD_STATE: a has them");
@@ -294,12 +295,13 @@ fn dead_letters_are_written_though_their_leader_dies_before() {
     let name = format!("errors.deadletterqueue.topic.name={dead_letters}");
     let set = ["config", "set", "--group", group, &name, "errors.deadletterqueue.copy.record.enable=true"];
     cluster.ottla(&set).unwrap().ok().unwrap();
+    // Before the records are locked: a command can take as long as a lock lasts.
+    let down = cluster.leader(&dead_letters, 0).unwrap();
     let mut member = Member::at_leader(&mut cluster, group, "a", (topic, id)).unwrap();
     let acquired = eventually(PATIENCE, "records are given", || {
         Ok(Some(member.acquire()?).filter(|acquired| !acquired.is_empty()))
     });
     assert_eq!(acquired.unwrap(), [(0, 6, 1)]);
-    let down = cluster.leader(&dead_letters, 0).unwrap();
     cluster.node(down).unwrap().kill().unwrap();
     assert_eq!(member.say(0, 1, REJECT).unwrap(), 0, "the member does not wait for dead letters");
     cluster.node(leader).unwrap().kill().unwrap();

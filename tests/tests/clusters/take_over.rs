@@ -1,6 +1,7 @@
 //! `ottla server --adopt` with disks of Apache Kafka. Kafka 4.4 has written the metadata log, and the records are so old that
 //! every default retention would delete them.
 
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -149,8 +150,12 @@ fn without_kafkas_settings_nothing_goes_until_somebody_has_confirmed_them() {
 #[test]
 fn a_new_cluster_names_the_controllers_that_it_waits_for() {
     let mut cluster = Cluster::prepare(3, &[("initial.broker.registration.timeout.ms", "2000")]).unwrap();
-    cluster.nodes[0].start().unwrap();
+    // Node 2 is there before node 1 begins to wait, and stays longer. Otherwise it would be named too.
+    cluster.rewrite(2, &[]).unwrap();
     cluster.nodes[1].start().unwrap();
+    eventually(PATIENCE, "node 2 listens", || Ok(TcpStream::connect(cluster.nodes[1].grpc()).ok().map(drop)))
+        .unwrap();
+    cluster.nodes[0].start().unwrap();
     assert!(!cluster.nodes[0].wait(PATIENCE).unwrap().success());
     let missing = format!("Waiting for 3 at {}", cluster.nodes[2].grpc());
     let log = cluster.nodes[0].log();

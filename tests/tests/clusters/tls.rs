@@ -261,9 +261,12 @@ fn certificates_change_while_records_flow() {
     });
     // Nonsense in the file leaves the last good one.
     std::fs::write(files.path("server.pem"), "nonsense").unwrap();
-    std::thread::sleep(Duration::from_secs(7));
+    eventually(Duration::from_secs(30), "the node has read the file", || {
+        let log = cluster.nodes[0].log();
+        Ok(log.contains("cannot reload the security settings; keeping the old ones").then_some(()))
+    })
+    .unwrap();
     assert_eq!(files.serial(&address).unwrap(), format!("serial={:02X}", 15 + CHANGES));
-    assert!(cluster.nodes[0].log().contains("cannot reload the security settings; keeping the old ones"));
 }
 
 /// The HTTP port: certificates by its own name, no certificates asked of probes, the commands that ask it, a change without a

@@ -1,11 +1,13 @@
 //! What `docs/guarantees.md` promises for `min.insync.replicas=1` and for `acks=1`.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::ensure;
-use ottla_tests::{Cluster, Connection, eventually};
+use ottla_tests::{Cluster, Connection, eventually, ottla};
 use ottla_wire::error_code::ErrorCode;
 
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -62,6 +64,23 @@ fn records_that_another_replica_has_survive_the_leaders_disk() {
     }
 }
 
+/// How many topics have records according to the metadata log. Only a dump shows that, and it refuses the directory of a running node,
+/// so it gets a copy.
+fn topics_with_records(data: &Path) -> anyhow::Result<usize> {
+    let copy = tempfile::tempdir()?;
+    let copied =
+        Command::new("cp").arg("-R").arg(data.join("__cluster_metadata")).arg(copy.path()).output()?;
+    ensure!(copied.status.success(), "{copied:?}");
+    let dump = ottla(&["metadata", "dump", &copy.path().display().to_string()], b"")?.ok()?.stdout;
+    // A partition can have several records. Each begins with the ID of the topic.
+    let topics: BTreeSet<&str> = dump
+        .lines()
+        .filter(|line| line.contains("has_records: true"))
+        .filter_map(|line| line.split(", partition: ").next())
+        .collect();
+    Ok(topics.len())
+}
+
 #[test]
 fn an_only_replica_goes_on_after_a_power_failure_but_waits_for_files_that_are_missing() {
     const DATA_FILE: &str = "00000000000000000000.log";
@@ -75,10 +94,13 @@ fn an_only_replica_goes_on_after_a_power_failure_but_waits_for_files_that_are_mi
         .unwrap();
     }
     // The broker tells the controller in the background that the partitions have records.
-    std::thread::sleep(Duration::from_secs(3));
     let node = cluster.node(1).unwrap();
-    node.kill().unwrap();
     let data = node.data_directory();
+    eventually(PATIENCE, "the controller knows that the three topics have records", || {
+        Ok((topics_with_records(&data)? == 3).then_some(()))
+    })
+    .unwrap();
+    node.kill().unwrap();
     File::create(data.join("emptied-0").join(DATA_FILE)).unwrap();
     fs::remove_file(data.join("without-file-0").join(DATA_FILE)).unwrap();
     remove(&data.join("without-directory-0"));
