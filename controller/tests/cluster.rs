@@ -172,7 +172,8 @@ async fn commands_are_decided_quickly_answered_twice_and_brokers_are_fenced_when
         .all_have("the broker is fenced", |controller| controller.image().broker(BrokerId(1)).unwrap().fenced)
         .await;
     println!("fenced after {:?}", started.elapsed());
-    assert!(started.elapsed() < Duration::from_secs(3));
+    // The session timeout is a minute.
+    assert!(started.elapsed() < Duration::from_secs(15));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,8 +7,10 @@ use std::time::{Duration, Instant};
 
 use harness::{Cluster, eventually};
 
-/// The harness has a lease of 1.2 s and then 0.8 s at least: sooner than this nobody is elected by time-out.
-const TIMEOUT_MIN: Duration = Duration::from_millis(1_800);
+/// Far longer than a stall of a busy machine.
+const ELECTION_TIMEOUT_MS: (u64, u64) = (3_000, 4_000);
+/// That makes a lease of 4 s and then 3 s at least: sooner than this nobody is elected by time-out.
+const TIMEOUT_MIN: Duration = Duration::from_millis(6_500);
 
 async fn next_leader(cluster: &Cluster, dead: i32) -> i32 {
     eventually("another leader", async || {
@@ -22,7 +24,11 @@ async fn next_leader(cluster: &Cluster, dead: i32) -> i32 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_whose_process_has_ended_is_replaced_before_the_election_timeout() {
-    let mut cluster = Cluster::started(3).await;
+    let mut cluster = Cluster::new(3);
+    cluster.election_timeout_ms = ELECTION_TIMEOUT_MS;
+    for id in (1..=3).rev() {
+        cluster.start(id).await;
+    }
     cluster.register(7).await;
     for round in 0..3 {
         let dead = cluster.leader().await;

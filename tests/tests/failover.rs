@@ -65,9 +65,11 @@ impl Client {
     }
 }
 
-fn start(topic: &str) -> Cluster {
+fn start(topic: &str, extra: &[(&str, &str)]) -> Cluster {
     // Otherwise the leadership returns to a restarted broker in the middle of the next round.
-    let cluster = Cluster::start(3, &[("auto.leader.rebalance.enable", "false")]).unwrap();
+    let mut properties = vec![("auto.leader.rebalance.enable", "false")];
+    properties.extend_from_slice(extra);
+    let cluster = Cluster::start(3, &properties).unwrap();
     cluster.create_topic(topic, 1, 3, &["min.insync.replicas=2"]).unwrap();
     whole(&cluster, topic);
     cluster
@@ -97,7 +99,7 @@ fn other(cluster: &mut Cluster, than: i32) -> String {
 /// librdkafka asks another broker for metadata the moment its connection breaks, and goes by what it is told for a second.
 #[test]
 fn who_asks_when_the_leader_was_killed_is_told_of_the_next_one() {
-    let mut cluster = start("killed");
+    let mut cluster = start("killed", &[]);
     for round in 0..5 {
         let dead = cluster.leader("killed", 0).unwrap();
         let mut leader = Client::connect(&cluster.node(dead).unwrap().kafka()).unwrap();
@@ -135,7 +137,7 @@ fn who_asks_when_the_leader_was_killed_is_told_of_the_next_one() {
 /// A controlled shutdown: the old leader tells producers who leads now before it closes their connections.
 #[test]
 fn a_leader_that_is_stopped_names_the_next_one() {
-    let mut cluster = start("stopped");
+    let mut cluster = start("stopped", &[]);
     for round in 0..3 {
         let old = cluster.leader("stopped", 0).unwrap();
         let mut client = Client::connect(&cluster.node(old).unwrap().kafka()).unwrap();
@@ -180,7 +182,8 @@ fn a_leader_that_is_stopped_names_the_next_one() {
 /// A broker that stands still for less than its lease is not fenced, and leads on: no false alarm.
 #[test]
 fn a_leader_that_stands_still_for_less_than_its_lease_leads_on() {
-    let mut cluster = start("paused");
+    // The pause, the time since the last heartbeat and a stall of the machine must all fit into the lease.
+    let mut cluster = start("paused", &[("broker.session.timeout.ms", "20000")]);
     let quorum = eventually(LIMIT, "a quorum leader", || {
         let quorum = cluster.ottla(&["quorum", "status", "--output", "json"])?.ok()?.json()?;
         Ok(quorum["leader_id"].as_i64().filter(|id| *id >= 0))

@@ -17,7 +17,10 @@ const HOUR_MS: i64 = 3_600_000;
 
 /// Three nodes; the wall clocks of the first two are an hour behind and an hour ahead.
 fn skewed(properties: &[(&str, &str)]) -> (Cluster, Vec<Shim>) {
-    let mut cluster = Cluster::prepare(3, properties).unwrap();
+    // By default a stall of one second begins an election, which would be blamed on the clocks.
+    let mut all = vec![("controller.quorum.election.timeout.ms", "3000")];
+    all.extend_from_slice(properties);
+    let mut cluster = Cluster::prepare(3, &all).unwrap();
     let mut shims = Vec::new();
     for (node, offset_ms) in cluster.nodes.iter_mut().zip([-HOUR_MS, HOUR_MS, 0]) {
         let data = node.data_directory();

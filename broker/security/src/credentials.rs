@@ -297,9 +297,15 @@ mod tests {
         };
         let before = Credentials::default();
         before.publish(among(30_000));
-        let began = std::time::Instant::now();
+        // The CPU time of this thread: waiting for a busy machine does not count.
+        let cpu = || {
+            let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
+            std::time::Duration::from_nanos(text.split(' ').next().unwrap().parse().unwrap())
+        };
+        let began = cpu();
         let first = decoys(&before.current());
-        assert!(began.elapsed() < std::time::Duration::from_secs(1), "{:?}", began.elapsed());
+        let took = cpu().saturating_sub(began);
+        assert!(took < std::time::Duration::from_secs(1), "{took:?}");
         let kinds: BTreeSet<_> = first.iter().map(|decoy| (decoy.salt.len(), decoy.iterations)).collect();
         assert!(kinds.len() > 10, "{kinds:?}");
         let second = decoys(&among(30_100));

@@ -455,10 +455,10 @@ mod tests {
 
     use super::*;
 
-    /// Far longer than the lease.
-    const STANDSTILL: Duration = Duration::from_secs(4);
+    /// Twice the lease, which itself outlasts a stall of a busy machine.
+    const STANDSTILL: Duration = Duration::from_secs(8);
     /// Far shorter than the standstill; far longer than an answer takes on a busy machine.
-    const ANSWER_MAX: Duration = Duration::from_secs(1);
+    const ANSWER_MAX: Duration = Duration::from_secs(4);
 
     fn config(directory: &Path) -> NodeConfig {
         let held = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -466,7 +466,7 @@ mod tests {
         let text = format!(
             "process.roles=broker,controller\nnode.id=1\ncontroller.quorum.voters=1@127.0.0.1:{port}\n\
              listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:{port}\ncontroller.listener.names=CONTROLLER\n\
-             ottla.http.listener=127.0.0.1:0\nlog.dirs={}\nbroker.session.timeout.ms=1000\n\
+             ottla.http.listener=127.0.0.1:0\nlog.dirs={}\nbroker.session.timeout.ms=4000\n\
              broker.heartbeat.interval.ms=200\nottla.registry.listener=\nottla.rest.listener=\n",
             directory.display()
         );

@@ -34,6 +34,8 @@ pub(crate) struct Cluster {
     /// Nodes that are told bootstrap servers only.
     pub(crate) newcomers: Vec<i32>,
     pub(crate) observer_silence_max: Duration,
+    /// The shortest and the longest.
+    pub(crate) election_timeout_ms: (u64, u64),
     /// `controller.quorum.auto.join.enable`
     pub(crate) join_by_themselves: bool,
     pub(crate) nodes: BTreeMap<i32, Node>,
@@ -72,6 +74,8 @@ impl Cluster {
             newcomers: Vec::new(),
             join_by_themselves: false,
             observer_silence_max: Duration::from_secs(300),
+            // The machine may be busy with other tests: who leads should not change because of that.
+            election_timeout_ms: (800, 1_200),
             nodes: BTreeMap::new(),
             reserved,
         }
@@ -101,9 +105,8 @@ impl Cluster {
             cluster_id: None,
             snapshot_entries: 20,
             kept_entries: 10,
-            // The machine may be busy with other tests: who leads should not change because of that.
-            election_timeout_min_ms: 800,
-            election_timeout_max_ms: 1_200,
+            election_timeout_min_ms: self.election_timeout_ms.0,
+            election_timeout_max_ms: self.election_timeout_ms.1,
             session_timeout_ms: 60_000,
             ..ControllerOptions::default()
         }

@@ -45,7 +45,9 @@ fn sorted(one: i32, other: i32) -> [i64; 2] {
 /// Three brokers become two: what the third holds leaves it, and then it is forgotten.
 #[test]
 fn a_broker_is_drained_and_decommissioned() {
-    let mut cluster = Cluster::start(3, &[("broker.session.timeout.ms", "3000")]).unwrap();
+    // A short lease, but one that outlasts a stall of a few seconds.
+    let leases = [("broker.session.timeout.ms", "6000"), ("broker.heartbeat.interval.ms", "500")];
+    let mut cluster = Cluster::start(3, &leases).unwrap();
     cluster.create_topic("t", 6, 2, &[]).unwrap();
     let mut expected = produce(&cluster, "before");
     assert_eq!(holders(&cluster), [1, 2, 3]);

@@ -137,7 +137,7 @@ fn pair<'a>((name, value): &'a (&'static str, String)) -> (&'static str, &'a str
     (name, value)
 }
 
-fn roles(node: &Node, controller: &Node) -> [(&'static str, String); 4] {
+fn roles(node: &Node, controller: &Node) -> [(&'static str, String); 3] {
     let (role, listeners) = if node.id == 1 {
         ("controller", format!("CONTROLLER://{}", node.grpc()))
     } else {
@@ -147,7 +147,6 @@ fn roles(node: &Node, controller: &Node) -> [(&'static str, String); 4] {
         ("process.roles", role.to_owned()),
         ("listeners", listeners),
         ("controller.quorum.voters", format!("1@{}", controller.grpc())),
-        ("initial.broker.registration.timeout.ms", "3000".to_owned()),
     ]
 }
 
@@ -186,6 +185,8 @@ fn a_node_that_the_cluster_refuses_changes_nothing() {
     copy(&data, &twin);
     let mut properties = roles(&own.nodes[2], &own.nodes[0]).to_vec();
     properties.push(("node.id", "2".to_owned()));
+    // Only the twin is to give up soon. The others may have to wait for a controller that starts slowly.
+    properties.push(("initial.broker.registration.timeout.ms", "3000".to_owned()));
     own.rewrite(3, &properties.iter().map(pair).collect::<Vec<_>>()).unwrap();
     own.nodes[0].start().unwrap();
     own.nodes[1].start().unwrap();

@@ -239,7 +239,8 @@ fn a_transaction_that_its_producer_forgot_is_aborted_when_its_time_is_over() {
     ];
     let mut cluster = Cluster::start(1, &quick).unwrap();
     cluster.create_topic("t", 3, 1, &[]).unwrap();
-    let forgotten = Producer::new(&mut cluster, "forgotten", 1_500);
+    // Long enough to write the records and see the open transaction on a busy machine.
+    let forgotten = Producer::new(&mut cluster, "forgotten", 6_000);
     forgotten.send(&mut cluster, "forgotten");
     let open = cluster.ottla(&["producer", "list", "t", "--partition", "0", "--output", "json"]).unwrap();
     assert_eq!(open.json().unwrap()["producers"][0]["transaction_start_offset"], 0);

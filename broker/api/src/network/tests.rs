@@ -356,19 +356,25 @@ async fn answers_out_of_files_go_through_tls_whole() {
 
 #[tokio::test]
 async fn a_throttled_client_is_answered_at_once_and_then_not_read() {
-    let handler: Handler = Arc::new(|_: &mut Client, frame: Bytes| {
-        let header = RequestHeader::decode(&mut Decoder::new(frame)).unwrap();
-        let key = ottla_wire::api::ApiKey::ApiVersions;
-        let entry = api_versions_response::ApiKey::default();
-        let body = ApiVersionsResponse { api_keys: vec![entry], ..Default::default() };
-        let segments = encode_response_frame(key, 0, header.correlation_id, &body).unwrap();
-        Answer::Ready(Response { segments, ..Default::default() }.muted(500))
-    });
-    let server = Server::start(SecurityProtocol::Plaintext, &Properties::new(), handler).await;
-    let mut peer = server.peer(SecurityProtocol::Plaintext, &Properties::new()).await.unwrap();
+    let muting = |muted_ms| -> Handler {
+        Arc::new(move |_: &mut Client, frame: Bytes| {
+            let header = RequestHeader::decode(&mut Decoder::new(frame)).unwrap();
+            let key = ottla_wire::api::ApiKey::ApiVersions;
+            let entry = api_versions_response::ApiKey::default();
+            let body = ApiVersionsResponse { api_keys: vec![entry], ..Default::default() };
+            let segments = encode_response_frame(key, 0, header.correlation_id, &body).unwrap();
+            Answer::Ready(Response { segments, ..Default::default() }.muted(muted_ms))
+        })
+    };
+    // The answer does not wait for the end of a long pause.
+    let long = Server::start(SecurityProtocol::Plaintext, &Properties::new(), muting(30_000)).await;
+    let mut peer = long.peer(SecurityProtocol::Plaintext, &Properties::new()).await.unwrap();
+    tokio::time::timeout(PATIENCE, name_length(&mut peer)).await.unwrap();
+
+    let short = Server::start(SecurityProtocol::Plaintext, &Properties::new(), muting(500)).await;
+    let mut peer = short.peer(SecurityProtocol::Plaintext, &Properties::new()).await.unwrap();
     let began = Instant::now();
     name_length(&mut peer).await;
-    assert!(began.elapsed() < Duration::from_millis(400));
     name_length(&mut peer).await;
     assert!(began.elapsed() >= Duration::from_millis(500));
 }

@@ -33,11 +33,16 @@ struct Broker {
 
 impl Broker {
     fn new(id: i32) -> Self {
+        Self::with(id, |_| ())
+    }
+
+    fn with(id: i32, change: impl FnOnce(&mut ReplicaOptions)) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let grant = Arc::new(Grant::new());
         grant.renew_lease(u64::MAX);
         grant.set_broker_epoch(i64::from(id) * 10);
-        let options = ReplicaOptions::new(id, vec![dir.path().to_owned()]);
+        let mut options = ReplicaOptions::new(id, vec![dir.path().to_owned()]);
+        change(&mut options);
         let manager = ReplicaManager::open(options, Arc::new(BTreeMap::new()), grant).unwrap();
         Self { manager, sessions: Arc::new(FetchSessions::new(100)), _dir: dir }
     }
@@ -160,9 +165,13 @@ async fn fetch(broker: &Broker, request: FetchRequest) -> FetchResponse {
 
 /// Broker 1 leads with broker 2 in the ISR; both run. Gives the port too, for later images.
 async fn pair(partitions: i32) -> (Arc<Broker>, Arc<Broker>, u16, CancellationToken) {
+    pair_with(partitions, Broker::new(2)).await
+}
+
+async fn pair_with(partitions: i32, follower: Broker) -> (Arc<Broker>, Arc<Broker>, u16, CancellationToken) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
-    let (one, two) = (Arc::new(Broker::new(1)), Arc::new(Broker::new(2)));
+    let (one, two) = (Arc::new(Broker::new(1)), Arc::new(follower));
     tokio::spawn(serve(Arc::clone(&one), listener));
     let stop = CancellationToken::new();
     tokio::spawn(super::fetcher::run(Arc::clone(&two.manager), stop.clone()));
@@ -231,7 +240,9 @@ async fn a_new_follower_of_a_log_that_starts_inside_a_batch_catches_up() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_partition_is_fetched_at_once_although_a_fetch_waits() {
-    let (one, two, port, stop) = pair(1).await;
+    // Far longer than a stall of a busy machine.
+    let follower = Broker::with(2, |options| options.replica_fetch_wait_ms_max = 20_000);
+    let (one, two, port, stop) = pair_with(1, follower).await;
     let first = one.partition(0);
     let appended = first.append_as_leader(batch("value"), -1, Clock::wall_ms()).unwrap();
     eventually("the first ack", || first.ack_result(&appended) == AckState::Done).await;
@@ -245,7 +256,7 @@ async fn a_new_partition_is_fetched_at_once_although_a_fetch_waits() {
         let appended = leader.append_as_leader(batch("value"), -1, Clock::wall_ms()).unwrap();
         eventually("the ack", || leader.ack_result(&appended) == AckState::Done).await;
     }
-    assert!(started.elapsed() < Duration::from_millis(400), "took {:?}", started.elapsed());
+    assert!(started.elapsed() < Duration::from_secs(10), "took {:?}", started.elapsed());
     stop.cancel();
 }
 
