@@ -1,6 +1,8 @@
 """Starts Ottla or Apache Kafka on this machine, one to three nodes, and tells what their processes cost."""
+import itertools
 import os
 import pathlib
+import random
 import shutil
 import signal
 import socket
@@ -19,14 +21,29 @@ KAFKA_JAVA_OPTIONS = (
 )
 
 
+def _own_ports():
+    """The ports of this process, round and round. Each of up to four workers of pytest has a range of its own."""
+    worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+    ports = range(10_000, 20_000)[worker % 4 :: 4]
+    return itertools.islice(itertools.cycle(ports), random.randrange(len(ports)), None)
+
+
+_PORTS = _own_ports()
+
+
 def free_ports(count):
-    sockets = [socket.socket() for _ in range(count)]
-    for s in sockets:
-        s.bind(("127.0.0.1", 0))
-    ports = [s.getsockname()[1] for s in sockets]
-    for s in sockets:
-        s.close()
-    return ports
+    """Ports that nothing listens on. The system does not hand them out, so nobody gets one before its node starts or while it is down."""
+    ports = []
+    for port in itertools.islice(_PORTS, 2_500):
+        with socket.socket() as probe:
+            try:
+                probe.bind(("127.0.0.1", port))
+            except OSError:
+                continue
+        ports.append(port)
+        if len(ports) == count:
+            return ports
+    raise RuntimeError(f"no {count} free ports between 10000 and 20000")
 
 
 class Cluster:

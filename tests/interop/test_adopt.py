@@ -12,6 +12,7 @@ from confluent_kafka.admin import (
 
 from clients import librdkafka
 from conftest import Nodes, _await_cluster
+from programs import eventually
 from records import bulk
 
 COUNT = 3000
@@ -147,6 +148,8 @@ def test_what_kafka_knew_holds_afterwards(pytestconfig):
         admin.create_acls([rule])[rule].result(30)
         alice = UserScramCredentialUpsertion("alice", ScramCredentialInfo(ScramMechanism.SCRAM_SHA_256, 4096), b"secret")
         admin.alter_user_scram_credentials([alice])["alice"].result(30)
+        # Kafka's broker learns of a change after it was acknowledged; the user is the last one
+        eventually(30, "Kafka tells of the user", lambda: "alice" in known(cluster)[2])
         before = known(cluster)
         assert before[0][forever] == {"retention.ms": "-1"} and len(before[1]) == 1 and "alice" in before[2]
         cluster.become(pytestconfig.getoption("--ottla"), signal.SIGTERM)

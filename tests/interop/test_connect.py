@@ -66,6 +66,12 @@ class Workers:
         except OSError as error:
             raise AssertionError(f"{method} {path}: {error}") from error
 
+    def deleted(self, asked, connector):
+        """Deletes a connector, unless an earlier call has."""
+        if connector in self.call(asked, "GET", "/connectors"):
+            self.call(asked, "DELETE", f"/connectors/{connector}")
+        return True
+
     def running_on(self, asked, connector):
         """The worker that runs the connector's only task."""
         status = self.call(asked, "GET", f"/connectors/{connector}/status")
@@ -140,7 +146,8 @@ def test_connect_copies_a_file_through_a_killed_worker(one, tmp_path):
         workers.programs[killed].start()
         eventually(SETTLE_SECONDS_MAX, "the killed worker is a member again", lambda: workers.call(killed, "GET", "/connectors/sink/status"))
         for name in ("source", "sink"):
-            workers.call(other, "DELETE", f"/connectors/{name}")
+            # refused with 409 during a rebalance, which the returning worker and the first deletion both begin
+            eventually(SETTLE_SECONDS_MAX, f"{name} is deleted", lambda name=name: workers.deleted(other, name))
         eventually(30, "both connectors are gone on both", lambda: all(workers.call(w, "GET", "/connectors") == [] for w in (0, 1)))
 
 

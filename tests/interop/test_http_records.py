@@ -19,7 +19,8 @@ from conftest import _await_cluster, _cluster
 
 USERS = ["admin", "alice", "bob", "slow"]
 INSTANCES_PER_USER = 3
-IDLE_SECONDS = 3
+# Longer than a test takes between two calls for an instance on a busy machine. One test waits for it to pass.
+IDLE_SECONDS = 8
 
 
 @pytest.fixture(scope="module")

@@ -186,8 +186,10 @@ def test_replicas_are_moved_and_leaders_elected(three, tools, tmp_path):
     started = tools(three, "ReassignPartitionsCommand", "--execute", *given, "--throttle", 100000000)
     assert "Successfully started partition reassignment" in started
     eventually(60, "the reassignment is complete", lambda: "is completed" in tools(three, "ReassignPartitionsCommand", "--verify", *given))
-    assert "No partition reassignments found" in tools(three, "ReassignPartitionsCommand", "--list")
-    assert "throttled" not in tools(three, "ConfigCommand", "--entity-type", "topics", "--entity-name", topic, "--describe")
+    # each call may ask another node, which may not know yet
+    eventually(20, "no reassignment is listed", lambda: "No partition reassignments found" in tools(three, "ReassignPartitionsCommand", "--list"))
+    describe = ["ConfigCommand", "--entity-type", "topics", "--entity-name", topic, "--describe"]
+    eventually(20, "the throttle is lifted", lambda: "throttled" not in tools(three, *describe))
     three.await_isr(topic, 2)
     assert three.leader(topic) in target
     # the preferred leader is in charge already, or becomes it
