@@ -1,17 +1,16 @@
 //! How the nodes of a cluster identify each other without their own certificates and passwords: they all have the same secret.
 //!
-//! A node that connects to another one first sends [`GREETING`], before HTTP/2 and inside TLS if the listener uses it. Then each
-//! side proves to the other that it has the secret, without sending it:
+//! A node that connects to another one first sends [`GREETING`], before HTTP/2 and inside TLS if the listener uses it. Then the two set
+//! up TLS without certificates (`tls::anonymous`), and each proves over it that it has the secret, without sending it:
 //!
 //! | from | message |
 //! |---|---|
-//! | caller | `NODE` and 32 random bytes |
-//! | server | 32 random bytes |
-//! | caller | the HMAC of `caller` and both random values |
-//! | server | the HMAC of `server` and both random values |
+//! | caller | the HMAC of `caller` and the connection's binding |
+//! | server | the HMAC of `server` and the connection's binding |
 //!
-//! Somebody who listens cannot use these messages again. The server answers with its HMAC only after the caller has proven that
-//! it has the secret.
+//! A proof is only valid on its own connection, and everything after it is encrypted. So somebody who takes over the address of a node
+//! can neither use a proof elsewhere, nor pass the handshake on and then keep the connection. The server answers with its HMAC only after
+//! the caller has proven that it has the secret.
 
 use std::fmt;
 use std::io;
@@ -19,21 +18,20 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use ring::hmac;
-use ring::rand::{SecureRandom, SystemRandom};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use ring::rand::SystemRandom;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use ottla_link::log_limit::LogLimit;
 
+use crate::peer::PeerStream;
+use crate::tls::anonymous::{self, Binding};
+
 /// What a node's connection begins with. HTTP/2 begins otherwise, and as the length of a message of SASL it is too long.
-pub(super) const GREETING: [u8; 4] = *b"NODE";
-/// Random bytes of either side.
-const NONCE_BYTES: usize = 32;
+pub(super) const GREETING: [u8; 4] = *b"NOD2";
 /// Bytes of a proof.
 const PROOF_BYTES: usize = 32;
 /// A shorter secret could be guessed by who has listened to a proof.
 const SECRET_BYTES_MIN: usize = 32;
-
-type Nonce = [u8; NONCE_BYTES];
 
 /// The secret of a cluster; while it is changed, the one that counts and others that are taken.
 #[derive(Clone)]
@@ -45,15 +43,9 @@ impl fmt::Debug for ClusterSecret {
     }
 }
 
-/// What a proof is over: who gives it, and what both have drawn.
-fn proven(role: &str, caller: &Nonce, server: &Nonce) -> Vec<u8> {
-    [role.as_bytes(), caller, server].concat()
-}
-
-fn random() -> io::Result<Nonce> {
-    let mut nonce = Nonce::default();
-    SystemRandom::new().fill(&mut nonce).map_err(|_| io::Error::other("cannot get random bytes"))?;
-    Ok(nonce)
+/// What a proof is over: who gives it, and on which connection.
+fn proven(role: &str, binding: &Binding) -> Vec<u8> {
+    [role.as_bytes(), binding].concat()
 }
 
 impl ClusterSecret {
@@ -71,45 +63,39 @@ impl ClusterSecret {
 
     /// One that nobody else has.
     pub fn drawn() -> io::Result<Self> {
-        Ok(Self(Arc::new([hmac::Key::new(hmac::HMAC_SHA256, &random()?)])))
+        let key = hmac::Key::generate(hmac::HMAC_SHA256, &SystemRandom::new());
+        Ok(Self(Arc::new([key.map_err(|_| io::Error::other("cannot get random bytes"))?])))
     }
 
-    /// The caller's side. An error of the kind `PermissionDenied`: the other has another secret, or none.
-    pub(super) async fn greet<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: &mut S) -> io::Result<()> {
+    /// The caller's side; returns the protected connection. An error of the kind `PermissionDenied`: the other has another secret, or
+    /// none.
+    pub(super) async fn greet(&self, mut stream: Box<dyn PeerStream>) -> io::Result<Box<dyn PeerStream>> {
         let refused = || {
             io::Error::new(io::ErrorKind::PermissionDenied, "the other node does not know this node's secret")
         };
         let Some(key) = self.0.first() else { return Err(refused()) };
-        let own = random()?;
-        stream.write_all(&[&GREETING[..], &own].concat()).await?;
-        stream.flush().await?;
-        let mut other = Nonce::default();
-        stream.read_exact(&mut other).await.map_err(|_| refused())?;
-        stream.write_all(hmac::sign(key, &proven("caller", &own, &other)).as_ref()).await?;
+        stream.write_all(&GREETING).await?;
+        let (mut stream, binding) = anonymous::connect(stream).await.map_err(|_| refused())?;
+        stream.write_all(hmac::sign(key, &proven("caller", &binding)).as_ref()).await?;
         stream.flush().await?;
         let mut proof = [0; PROOF_BYTES];
         stream.read_exact(&mut proof).await.map_err(|_| refused())?;
-        hmac::verify(key, &proven("server", &own, &other), &proof).map_err(|_| refused())
+        hmac::verify(key, &proven("server", &binding), &proof).map_err(|_| refused())?;
+        Ok(Box::new(stream))
     }
 
-    /// The server's side, behind the greeting; whether the caller has the secret.
-    pub(super) async fn receive<S: AsyncRead + AsyncWrite + Unpin>(
-        &self,
-        stream: &mut S,
-    ) -> io::Result<bool> {
-        let (mut other, own) = (Nonce::default(), random()?);
-        stream.read_exact(&mut other).await?;
-        stream.write_all(&own).await?;
-        stream.flush().await?;
+    /// The server's side, after the greeting; returns the protected connection, and whether the caller has the secret.
+    async fn receive(&self, stream: Box<dyn PeerStream>) -> io::Result<(Box<dyn PeerStream>, bool)> {
+        let (mut stream, binding) = anonymous::accept(stream).await?;
         let mut proof = [0; PROOF_BYTES];
         stream.read_exact(&mut proof).await?;
-        let shown = proven("caller", &other, &own);
-        let Some(key) = self.0.iter().find(|key| hmac::verify(key, &shown, &proof).is_ok()) else {
-            return Ok(false);
-        };
-        stream.write_all(hmac::sign(key, &proven("server", &other, &own)).as_ref()).await?;
-        stream.flush().await?;
-        Ok(true)
+        let shown = proven("caller", &binding);
+        let key = self.0.iter().find(|key| hmac::verify(key, &shown, &proof).is_ok());
+        if let Some(key) = key {
+            stream.write_all(hmac::sign(key, &proven("server", &binding)).as_ref()).await?;
+            stream.flush().await?;
+        }
+        Ok((Box::new(stream), key.is_some()))
     }
 }
 
@@ -165,13 +151,13 @@ impl NodeLogin {
         is_known.then_some(&self.0.secret)
     }
 
-    /// Takes a greeting; whether it was a node's.
-    pub(super) async fn receive<S: AsyncRead + AsyncWrite + Unpin>(
+    /// Takes a greeting; returns the protected connection, and whether it is a node's.
+    pub(super) async fn receive(
         &self,
-        stream: &mut S,
+        stream: Box<dyn PeerStream>,
         from: IpAddr,
-    ) -> io::Result<bool> {
-        let is_node = self.0.secret.receive(stream).await?;
+    ) -> io::Result<(Box<dyn PeerStream>, bool)> {
+        let (stream, is_node) = self.0.secret.receive(stream).await?;
         static REFUSED: LogLimit = LogLimit::of_troubles();
         if !is_node && let Some(left_out) = REFUSED.line(&from) {
             tracing::warn!(
@@ -182,28 +168,40 @@ impl NodeLogin {
                  all nodes"
             );
         }
-        Ok(is_node)
+        Ok((stream, is_node))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{DuplexStream, duplex};
+
     use super::*;
 
     const ONE: &str = "one-secret-that-is-long-enough-for-us";
     const OTHER: &str = "another-secret-that-is-long-enough-too";
 
+    async fn greets(secret: &str, stream: DuplexStream) -> bool {
+        let greeted = ClusterSecret::parse(secret).unwrap().greet(Box::new(stream)).await;
+        assert!(greeted.as_ref().err().is_none_or(|error| error.kind() == io::ErrorKind::PermissionDenied));
+        greeted.is_ok()
+    }
+
+    async fn after_greeting(mut stream: DuplexStream) -> DuplexStream {
+        let mut greeting = [0; 4];
+        stream.read_exact(&mut greeting).await.unwrap();
+        assert_eq!(greeting, GREETING);
+        stream
+    }
+
+    async fn receives(secret: &str, stream: DuplexStream) -> bool {
+        let stream = Box::new(after_greeting(stream).await);
+        ClusterSecret::parse(secret).unwrap().receive(stream).await.unwrap().1
+    }
+
     async fn meet(caller: &str, server: &str) -> (bool, bool) {
-        let (mut left, mut right) = tokio::io::duplex(1024);
-        let (caller, server) = (ClusterSecret::parse(caller).unwrap(), ClusterSecret::parse(server).unwrap());
-        let calling = async move { caller.greet(&mut left).await.is_ok() };
-        let serving = async move {
-            let mut greeting = [0; 4];
-            right.read_exact(&mut greeting).await.unwrap();
-            assert_eq!(greeting, GREETING);
-            server.receive(&mut right).await.unwrap()
-        };
-        tokio::join!(calling, serving)
+        let (left, right) = duplex(4096);
+        tokio::join!(greets(caller, left), receives(server, right))
     }
 
     #[tokio::test]
@@ -216,36 +214,41 @@ mod tests {
         assert_eq!(meet(OTHER, &both).await, (true, true));
     }
 
-    /// What the other says is not said back to it, nor is anything that was heard before taken.
+    /// The stranger has the address of a node that is down, and passes the proof of a caller on to another node.
     #[tokio::test]
-    async fn a_proof_is_good_for_one_side_and_one_time() {
-        let secret = ClusterSecret::parse(ONE).unwrap();
-        let key = &secret.0[0];
-        let (caller, server) = ([1; NONCE_BYTES], [2; NONCE_BYTES]);
-        let proof = hmac::sign(key, &proven("caller", &caller, &server));
-        for other in [
-            proven("server", &caller, &server),
-            proven("caller", &server, &caller),
-            proven("caller", &caller, &[3; NONCE_BYTES]),
-        ] {
-            assert!(hmac::verify(key, &other, proof.as_ref()).is_err());
-        }
+    async fn a_proof_is_worthless_on_another_connection() {
+        let ((caller, as_server), (mut as_caller, server)) = (duplex(4096), duplex(4096));
+        let stranger = async move {
+            let (mut called, _) = anonymous::accept(after_greeting(as_server).await).await.unwrap();
+            let mut proof = [0; PROOF_BYTES];
+            called.read_exact(&mut proof).await.unwrap();
+            as_caller.write_all(&GREETING).await.unwrap();
+            let (mut calling, _) = anonymous::connect(as_caller).await.unwrap();
+            // The caller gets its own proof back.
+            for stream in [&mut calling as &mut dyn PeerStream, &mut called] {
+                stream.write_all(&proof).await.unwrap();
+                stream.flush().await.unwrap();
+            }
+            (calling, called)
+        };
+        let (greeted, received, _) = tokio::join!(greets(ONE, caller), receives(ONE, server), stranger);
+        assert_eq!((greeted, received), (false, false));
     }
 
+    /// The stranger passes every byte of the handshake on, and then sends its own.
     #[tokio::test]
-    async fn whoever_poses_as_a_server_without_the_secret_is_found_out() {
-        let (mut left, mut right) = tokio::io::duplex(1024);
+    async fn who_relays_the_handshake_cannot_use_the_connection() {
+        let ((caller, mut as_server), (mut as_caller, server)) = (duplex(4096), duplex(4096));
         let secret = ClusterSecret::parse(ONE).unwrap();
-        let posing = async move {
-            let mut heard = [0; 4 + NONCE_BYTES];
-            right.read_exact(&mut heard).await.unwrap();
-            right.write_all(&heard[4..]).await.unwrap();
-            let mut proof = [0; PROOF_BYTES];
-            right.read_exact(&mut proof).await.unwrap();
-            right.write_all(&proof).await.unwrap();
+        let receiving = async { secret.receive(Box::new(after_greeting(server).await)).await };
+        let (_greeted, received) = tokio::select! {
+            met = async { tokio::join!(secret.greet(Box::new(caller)), receiving) } => met,
+            ended = tokio::io::copy_bidirectional(&mut as_server, &mut as_caller) => panic!("{ended:?}"),
         };
-        let (greeted, ()) = tokio::join!(secret.greet(&mut left), posing);
-        assert_eq!(greeted.unwrap_err().kind(), io::ErrorKind::PermissionDenied);
+        let (mut stream, is_node) = received.unwrap();
+        assert!(is_node);
+        as_caller.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
+        assert!(stream.read_u8().await.is_err());
     }
 
     #[test]

@@ -293,7 +293,8 @@ async fn handshake(shared: &Shared, socket: Visitor, address: SocketAddr) -> io:
     let mut beginning = [0; BEGINNING_BYTES];
     inner.read_exact(&mut beginning).await?;
     if beginning == GREETING {
-        if !shared.nodes.receive(&mut inner, address.ip()).await? {
+        let (inner, is_node) = shared.nodes.receive(inner, address.ip()).await?;
+        if !is_node {
             tokio::time::sleep(shared.listener.failed(address.ip())).await;
             return Err(io::Error::new(
                 io::ErrorKind::PermissionDenied,
@@ -510,9 +511,8 @@ async fn greet_node(
 ) -> io::Result<Option<Box<dyn PeerStream>>> {
     let address = uri.authority().map(http::uri::Authority::as_str).unwrap_or_default();
     let Some(secret) = nodes.for_address(address) else { return Ok(None) };
-    let mut stream = security.open_stream(host, port).await?;
-    match secret.greet(&mut stream).await {
-        Ok(()) => Ok(Some(stream)),
+    match secret.greet(security.open_stream(host, port).await?).await {
+        Ok(stream) => Ok(Some(stream)),
         // It has the secret not yet, or is of a version that knows of none.
         Err(_) if nodes.is_being_introduced() => Ok(None),
         Err(error) => {

@@ -1,5 +1,6 @@
 //! TLS 1.2 and 1.3 with rustls, configured with Kafka's `ssl.*` properties.
 
+pub(crate) mod anonymous;
 mod chains;
 mod clients;
 pub mod cryptography;
