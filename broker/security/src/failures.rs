@@ -137,7 +137,10 @@ mod tests {
             failures.count(address, base, now);
         }
         let pauses = (0..100).map_while(|_| failures.pause(address, now, Duration::from_secs(5)));
-        assert_eq!(pauses.map(|pause| pause.as_millis()).collect::<Vec<_>>(), [0, 200, 600, 1400, 3000, 5000]);
+        assert_eq!(
+            pauses.map(|pause| pause.as_millis()).collect::<Vec<_>>(),
+            [0, 200, 600, 1400, 3000, 5000]
+        );
     }
 
     #[test]

@@ -22,6 +22,8 @@ pub const ITERATIONS_MAX: u32 = 16_384;
 const TOKEN_AUTH: &str = "tokenauth";
 /// No attribute of a message is longer, in bytes.
 const NONCE_BYTES_MAX: usize = 1024;
+/// The server keeps a client's first message until the second one comes, and does not know the client yet. So it must be small.
+const FIRST_MESSAGE_BYTES_MAX: usize = 4096;
 
 /// Which hash a SCRAM exchange is made with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -121,6 +123,9 @@ impl ClientFirst {
     /// Reads `n,[a=authzid],n=user,r=nonce[,extensions]`.
     pub fn parse(message: &[u8]) -> Result<Self, AuthenticationError> {
         let wrong = || AuthenticationError::new("Invalid SCRAM client first message format");
+        if message.len() > FIRST_MESSAGE_BYTES_MAX {
+            return Err(wrong());
+        }
         let text = std::str::from_utf8(message).map_err(|_| wrong())?;
         let mut parts = text.splitn(3, ',');
         let (binding, authorization, bare) = (
@@ -187,6 +192,11 @@ pub struct ServerExchange {
 }
 
 impl ServerExchange {
+    /// The mechanism, the client's first message, and the credential that the proof is checked against.
+    pub fn begun_with(&self) -> (ScramMechanism, &ClientFirst, &ScramCredential) {
+        (self.mechanism, &self.first, &self.credential)
+    }
+
     /// Takes the first message and the credential of its user; `server_nonce` must be printable, without a comma.
     pub fn start(
         mechanism: ScramMechanism,

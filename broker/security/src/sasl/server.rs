@@ -20,10 +20,10 @@ use ottla_wire::messages::{
 use ottla_wire::text::Text;
 use ring::rand::{SecureRandom, SystemRandom};
 
-use super::oauthbearer::{self, ABORT};
+use super::oauthbearer;
 use super::scram::{ClientFirst, ScramMechanism, ServerExchange};
 use super::{AuthenticationError, Identity, Mechanism, SaslSettings};
-use crate::credentials::Credentials;
+use crate::credentials::{Credentials, ScramCredential};
 use crate::principal::Principal;
 
 /// Random bytes of a server's nonce.
@@ -65,13 +65,14 @@ enum State {
     Over,
 }
 
+/// What is kept between two messages. No budget counts it, so it must be small whatever the client has sent.
 enum Exchange {
     Plain,
     ScramFirst(ScramMechanism),
-    ScramProof(Box<ServerExchange>, Identity),
+    ScramProof(Box<ServerExchange>),
     Token,
     /// The client has been told that its token is no good, and acknowledges it.
-    TokenRefused(String),
+    TokenRefused,
 }
 
 /// What one token leads to.
@@ -104,6 +105,10 @@ impl Authenticator {
     /// Takes the next frame, without its length.
     pub fn step(&mut self, frame: Bytes, now_ms: i64) -> Step {
         match std::mem::replace(&mut self.state, State::Over) {
+            // A client that authenticates again may otherwise send frames of any size.
+            _ if frame.len() > self.settings.receive_bytes_max => {
+                closed("the message is longer than sasl.server.max.receive.size")
+            }
             State::Start => self.request(frame, self.unknown_versions <= UNKNOWN_VERSIONS_MAX),
             State::Versions => self.request(frame, false),
             State::Exchange { mechanism, exchange, in_requests: true } => {
@@ -240,19 +245,24 @@ impl Authenticator {
         let (token, identity) = match exchange {
             Exchange::Plain => (Bytes::new(), self.settings.plain.authenticate(token)?),
             Exchange::ScramFirst(scram) => return self.scram_first(token, scram, now_ms),
-            Exchange::ScramProof(exchange, identity) => (exchange.finish(token)?, identity),
+            Exchange::ScramProof(exchange) => {
+                // Somebody may have changed the password or ended the token since the first message.
+                let (scram, first, begun_with) = exchange.begun_with();
+                let found = self.scram_user(first, scram, now_ms);
+                let identity = found.filter(|(credential, _)| credential.stored_key == begun_with.stored_key);
+                let token = exchange.finish(token)?;
+                (token, identity.ok_or_else(|| AuthenticationError::credentials(mechanism))?.1)
+            }
             Exchange::Token => match self.check_token(token, now_ms) {
                 Ok(identity) => (Bytes::new(), identity),
                 Err(TokenError::Message(error)) => return Err(error),
                 Err(TokenError::Token(reason)) => {
+                    tracing::debug!(%reason, "refused a token");
                     let told = Bytes::from_static(oauthbearer::error_message());
-                    return Ok(Progress::Challenge(Exchange::TokenRefused(reason), told));
+                    return Ok(Progress::Challenge(Exchange::TokenRefused, told));
                 }
             },
-            Exchange::TokenRefused(reason) => {
-                tracing::debug!(%reason, acknowledged = token == ABORT, "refused a token");
-                return Err(AuthenticationError::credentials(mechanism));
-            }
+            Exchange::TokenRefused => return Err(AuthenticationError::credentials(mechanism)),
         };
         match &self.before {
             Some(before) if before.principal != identity.principal => Err(AuthenticationError::new(format!(
@@ -270,32 +280,36 @@ impl Authenticator {
         now_ms: i64,
     ) -> Result<Progress, AuthenticationError> {
         let first = ClientFirst::parse(message)?;
-        let credentials = self.credentials.current();
-        let found = if first.token_auth {
-            credentials.token(&first.user, scram, now_ms).map(|(credential, principal, expires_at_ms)| {
-                (credential, Identity { principal, expires_at_ms: Some(expires_at_ms) })
-            })
-        } else {
-            credentials.user(&first.user, scram).map(|credential| {
-                let principal = Principal::user(first.user.as_str());
-                (credential, Identity { principal, expires_at_ms: None })
-            })
-        };
+        let found = self.scram_user(&first, scram, now_ms);
         // If the user does not exist, we still ask for a proof, which no password can give. So nobody can find out which users
         // exist. We invent the credential for every user, because the time of the answer would tell it otherwise.
         // A token gets another salt than the user of the same name. Otherwise, equal salts would show that there is no such user.
         let prefix = if first.token_auth { "token " } else { "" };
-        let decoy = credentials.decoy(&format!("{prefix}{}", first.user), scram);
-        let (credential, identity) = found.unwrap_or_else(|| {
-            (decoy, Identity { principal: Principal::user(first.user.as_str()), expires_at_ms: None })
-        });
+        let decoy = self.credentials.current().decoy(&format!("{prefix}{}", first.user), scram);
+        let credential = found.map_or(decoy, |(credential, _)| credential);
         let mut nonce = [0; NONCE_BYTES];
         SystemRandom::new()
             .fill(&mut nonce)
             .map_err(|_| AuthenticationError::new("Authentication failed: cannot get random bytes"))?;
         let exchange = ServerExchange::start(scram, first, credential, &BASE64.encode(nonce));
         let challenge = exchange.challenge();
-        Ok(Progress::Challenge(Exchange::ScramProof(Box::new(exchange), identity), challenge))
+        Ok(Progress::Challenge(Exchange::ScramProof(Box::new(exchange)), challenge))
+    }
+
+    /// The user or token that a first message names.
+    fn scram_user(
+        &self,
+        first: &ClientFirst,
+        scram: ScramMechanism,
+        now_ms: i64,
+    ) -> Option<(ScramCredential, Identity)> {
+        let credentials = self.credentials.current();
+        if first.token_auth {
+            let (credential, principal, expires_at_ms) = credentials.token(&first.user, scram, now_ms)?;
+            return Some((credential, Identity { principal, expires_at_ms: Some(expires_at_ms) }));
+        }
+        let principal = Principal::user(first.user.as_str());
+        Some((credentials.user(&first.user, scram)?, Identity { principal, expires_at_ms: None }))
     }
 
     fn check_token(&self, message: &[u8], now_ms: i64) -> Result<Identity, TokenError> {

@@ -10,6 +10,7 @@ use super::*;
 use crate::credentials::CredentialSnapshot;
 use crate::properties::{ListenerProperties, Secret};
 use crate::sasl::client::ClientAuthentication;
+use crate::sasl::oauthbearer::ABORT;
 use crate::sasl::scram::ClientExchange;
 use crate::sasl::settings::ClientLogin;
 
@@ -119,6 +120,32 @@ fn scram_between_our_own_two_sides() {
     assert_eq!(client.next(Some(&last.auth_bytes)).unwrap(), None);
     assert_eq!(session.principal, Principal::user("root"));
     assert_eq!((last.session_lifetime_ms, session.ends_at_ms), (5000, Some(NOW_MS + 5000)));
+}
+
+/// The server keeps the first message of somebody whom it does not know.
+#[test]
+fn a_long_first_message_is_refused() {
+    let long = "x".repeat(5_000);
+    for first in [format!("n,,n=root,r=a,x={long}"), format!("n,,n={long},r=a")] {
+        let mut server = authenticator("0");
+        continued(server.step(handshake("SCRAM-SHA-256", 1), NOW_MS));
+        refused(server.step(token(first.as_bytes(), 2), NOW_MS));
+    }
+    // Also where the connection takes larger frames, because its client authenticates again.
+    let mut server = authenticator("0");
+    let padded = [&handshake("PLAIN", 1)[..], &vec![0; server.settings.receive_bytes_max]].concat();
+    refused(server.step(padded.into(), NOW_MS));
+}
+
+#[test]
+fn a_password_that_is_removed_during_a_login_no_longer_counts() {
+    let mut server = authenticator("0");
+    continued(server.step(handshake("SCRAM-SHA-256", 1), NOW_MS));
+    let mut client = ClientExchange::start(ScramMechanism::Sha256, "root", "nonce", false);
+    let answer = continued(server.step(token(&client.first(), 2), NOW_MS));
+    let challenge: SaslAuthenticateResponse = body(ApiKey::SaslAuthenticate, 2, answer);
+    server.credentials.publish(CredentialSnapshot::default());
+    refused(server.step(token(&client.prove(&challenge.auth_bytes, "pw").unwrap(), 2), NOW_MS));
 }
 
 /// Who exists is told neither by the first answer nor by the last.
