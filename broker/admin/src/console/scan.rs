@@ -29,6 +29,8 @@ const FETCH_VERSION: i16 = 12;
 const FETCH_BYTES: i32 = 1 << 20;
 /// Plain bytes of one batch: one that has more is named, not shown.
 const BATCH_BYTES_MAX: u64 = 64 << 20;
+/// Headers of a record that are read and counted. Two bytes of a batch make a header that takes 64 in memory.
+const HEADERS_READ_MAX: usize = 100_000;
 /// Everything of one request takes about this long at most.
 const TIME_MAX: Duration = Duration::from_millis(2_500);
 /// Bytes that one request reads of all partitions, counted as they are after decompression.
@@ -384,7 +386,7 @@ impl Step<'_> {
                 };
                 match batch.records_limited(BATCH_BYTES_MAX) {
                     Ok(records) => {
-                        for record in records {
+                        for record in records.with_headers_max(HEADERS_READ_MAX) {
                             if is_compressed && let Ok(record) = &record {
                                 *unpacked = unpacked.saturating_add(plain_bytes(record));
                             }
@@ -436,6 +438,10 @@ impl Step<'_> {
 /// What a record takes in a batch without compression, more or less.
 fn plain_bytes(record: &Record) -> usize {
     let length = |field: &Option<Bytes>| field.as_ref().map_or(0, Bytes::len);
+    if record.headers.len() == HEADERS_READ_MAX {
+        // Nobody has counted the rest.
+        return usize::try_from(BATCH_BYTES_MAX).unwrap_or(usize::MAX);
+    }
     let headers = record.headers.iter().map(|header| header.key.len() + length(&header.value));
     RECORD_BYTES_MIN + length(&record.key) + length(&record.value) + headers.sum::<usize>()
 }

@@ -220,6 +220,9 @@ pub struct Contents {
     until: Option<i64>,
 }
 
+/// Only so many bytes of a batch are decompressed. The letters of later records say only where they come from.
+const PLAIN_BYTES_MAX: u64 = 64 << 20;
+
 impl Contents {
     /// Takes what letters need from the log, up to so many bytes. A record that is larger is left out: its letter says only where
     /// it comes from, as that of a record that is no longer there.
@@ -232,7 +235,8 @@ impl Contents {
         };
         for batch in batches {
             // A batch that cannot be read gives nothing, as if it were empty.
-            for record in batch.records().into_iter().flatten().map_while(Result::ok) {
+            let records = batch.records_limited(PLAIN_BYTES_MAX).map(|records| records.with_headers_max(0));
+            for record in records.into_iter().flatten().map_while(Result::ok) {
                 let content = Content { key: record.key, value: record.value };
                 let bytes = content.bytes();
                 if !is_wanted(record.offset) || bytes > bytes_max {

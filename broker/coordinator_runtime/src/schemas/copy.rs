@@ -66,7 +66,7 @@ impl LocalCopy {
     }
 
     fn apply_records(&mut self, batch: &Batch, unreadable: &Counter) -> Result<(), RecordError> {
-        for record in batch.records_limited(PLAIN_BYTES_MAX)? {
+        for record in batch.records_limited(PLAIN_BYTES_MAX)?.with_headers_max(0) {
             let record = record?;
             if let Some(key) = record.key.filter(|_| record.offset >= self.next.offset)
                 && let Err(error) = self.registry.apply(&key, record.value.as_deref(), record.timestamp)

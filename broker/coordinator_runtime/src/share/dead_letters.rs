@@ -21,6 +21,7 @@ use ottla_wire::encode::Records;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{ProduceRequest, produce_request};
 use ottla_wire::records::{Batch, Batches};
+use tokio::sync::Semaphore;
 use uuid::Uuid;
 
 use super::ShareService;
@@ -278,8 +279,11 @@ fn is_true(text: &str) -> bool {
 async fn contents(replica: &Arc<Partition>, letters: &[DeadLetters], bytes_max: usize) -> Contents {
     let (replica, letters) = (Arc::clone(replica), letters.to_vec());
     let from = letters.first().map_or(0, |letter| letter.first);
-    // It reads a file, and may decompress much.
+    // It reads a file, and may decompress much. One request can give up records of all partitions, so they take turns.
+    static TURN: Semaphore = Semaphore::const_new(1);
+    let turn = TURN.acquire().await;
     let reading = tokio::task::spawn_blocking(move || {
+        let _turn = turn;
         let result = read(&replica, from, Isolation::ReadUncommitted, READ_BYTES_MAX);
         let bytes = result.slice.and_then(|slice| slice.to_bytes().ok()).unwrap_or_default();
         let batches: Vec<Batch> = Batches::new(bytes).map_while(Result::ok).collect();

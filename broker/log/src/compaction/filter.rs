@@ -16,7 +16,9 @@ use super::transactions::Transactions;
 use crate::transaction_index::Aborted;
 
 /// Plain bytes of a batch that is taken apart. One that is larger stays as it is, and so do the tombstones behind it.
-pub(super) const PLAIN_BYTES_MAX: u64 = 256 << 20;
+pub(super) const PLAIN_BYTES_MAX: u64 = 64 << 20;
+/// The same for a batch in which a record has so many headers: two bytes make a header that takes a hundred in memory.
+const HEADERS_MAX: usize = 100_000;
 
 /// What a pass goes by.
 pub(super) struct Filter<'a> {
@@ -114,7 +116,7 @@ impl Filter<'_> {
             _ if self.is_last_of_producer(header) => Left::Whole,
             (Some(_), Some(horizon_ms)) if horizon_ms <= self.expired_ms => self.emptied(header, is_last),
             (Some(_), Some(_)) => Left::Whole,
-            (Some(record), None) => self.rebuild(header, &[record], true)?,
+            (Some(record), None) => self.rebuild(header, [Ok(record)], true)?,
         };
         Ok((left, aborted))
     }
@@ -123,10 +125,11 @@ impl Filter<'_> {
         let batch = Batch::parse(bytes).map_err(|error| error.to_string())?;
         let tombstones_stay = self.has_kept_replaced.get()
             || header.delete_horizon_ms().is_none_or(|horizon_ms| self.expired_ms < horizon_ms);
-        let mut kept = Vec::with_capacity(usize::try_from(header.record_count).unwrap_or(0).min(4096));
+        // Only one record is in memory at a time: a record of seven bytes takes a hundred there.
+        let records = || batch.records_limited(self.plain_bytes_max).map_err(|error| error.to_string());
+        let mut stays = Vec::with_capacity(usize::try_from(header.record_count).unwrap_or(0).min(4096));
         let mut has_tombstones = false;
-        let records = batch.records_limited(self.plain_bytes_max).map_err(|error| error.to_string())?;
-        for record in records {
+        for record in records()?.with_headers_max(0) {
             let record = match record {
                 Ok(record) => record,
                 Err(RecordError::Compression(CompressionError::OutputLimit { .. })) => {
@@ -135,46 +138,47 @@ impl Filter<'_> {
                 }
                 Err(error) => return Err(error.to_string()),
             };
-            if record.offset >= self.mapped_end {
-                kept.push(record);
-                continue;
-            }
+            let is_mapped = record.offset < self.mapped_end;
             // Without a key nothing ever replaces it, and nobody can ask for it: as Kafka has it, it goes.
-            let Some(key) = &record.key else { continue };
-            if self.map.get(key).is_some_and(|latest| latest > record.offset) {
-                continue;
-            }
-            if record.value.is_none() {
-                if !tombstones_stay && key.len() <= KEY_BYTES_MAX {
-                    continue;
-                }
-                has_tombstones = true;
-            }
-            kept.push(record);
+            let is_needed = record.key.as_ref().is_some_and(|key| {
+                let is_replaced = self.map.get(key).is_some_and(|latest| latest > record.offset);
+                !is_replaced && (record.value.is_some() || tombstones_stay || key.len() > KEY_BYTES_MAX)
+            });
+            has_tombstones |= is_mapped && is_needed && record.value.is_none();
+            stays.push(is_needed || !is_mapped);
         }
-        if kept.is_empty() {
+        if !stays.contains(&true) {
             return Ok(self.emptied(header, is_last));
         }
         let needs_horizon = has_tombstones && !header.has_delete_horizon();
-        if kept.len() == usize::try_from(header.record_count).unwrap_or(0) && !needs_horizon {
+        if !stays.contains(&false) && !needs_horizon {
             return Ok(Left::Whole);
         }
-        self.rebuild(header, &kept, needs_horizon)
+        let kept = records()?.with_headers_max(HEADERS_MAX).zip(stays).filter(|(_, stays)| *stays);
+        self.rebuild(header, kept.map(|(record, _)| record), needs_horizon)
     }
 
     /// The batch with these records, in its codec.
-    fn rebuild(&self, header: &BatchHeader, records: &[Record], needs_horizon: bool) -> Result<Left, String> {
+    fn rebuild(
+        &self,
+        header: &BatchHeader,
+        records: impl IntoIterator<Item = Result<Record, RecordError>>,
+        needs_horizon: bool,
+    ) -> Result<Left, String> {
         let horizon_ms = if needs_horizon {
             Some(self.now_ms.saturating_add(self.delete_retention_ms))
         } else {
             header.delete_horizon_ms()
         };
-        let build = || -> Result<Bytes, BuildError> {
-            let mut builder = BatchBuilder::replacing(header, horizon_ms)?;
-            let mut headers = Vec::new();
-            for record in records {
-                headers.clear();
-                headers.extend(record.headers.iter().map(|one| (one.key.as_ref(), one.value.as_deref())));
+        let mut builder = BatchBuilder::replacing(header, horizon_ms);
+        for record in records {
+            let record = record.map_err(|error| error.to_string())?;
+            builder = builder.and_then(|mut builder| {
+                if record.headers.len() >= HEADERS_MAX {
+                    return Err(BuildError::TooLarge);
+                }
+                let headers: Vec<_> =
+                    record.headers.iter().map(|one| (one.key.as_ref(), one.value.as_deref())).collect();
                 let delta = i32::try_from(record.offset - header.base_offset).unwrap_or(-1);
                 builder.add_at(
                     delta,
@@ -183,10 +187,10 @@ impl Filter<'_> {
                     record.value.as_deref(),
                     &headers,
                 )?;
-            }
-            builder.finish()
-        };
-        match build() {
+                Ok(builder)
+            });
+        }
+        match builder.and_then(BatchBuilder::finish) {
             Ok(bytes) => Ok(Left::Rebuilt(bytes)),
             // It does not fit its own format any more.
             Err(BuildError::TooLarge) => {
@@ -226,6 +230,39 @@ mod tests {
         builder.add_at(0, 5, Some(b"k"), value, &[]).unwrap();
         let bytes = builder.finish().unwrap();
         (BatchHeader::parse(&bytes).unwrap(), bytes)
+    }
+
+    #[test]
+    fn a_record_with_too_many_headers_is_not_taken_apart_and_loses_none() {
+        let (map, producers) = (OffsetMap::with_budget(1_000), HashMap::new());
+        for (count, is_rebuilt) in [(HEADERS_MAX - 1, true), (HEADERS_MAX, false), (HEADERS_MAX + 1, false)] {
+            let filter = Filter {
+                map: &map,
+                mapped_end: 100,
+                producers: &producers,
+                now_ms: 1_000,
+                expired_ms: 1_000,
+                delete_retention_ms: 1,
+                plain_bytes_max: PLAIN_BYTES_MAX,
+                has_kept_replaced: Cell::default(),
+            };
+            let mut builder = BatchBuilder::new(ottla_wire::records::BatchOptions::default());
+            builder.add(5, None, Some(b"goes"), &[]).unwrap();
+            builder.add(5, Some(b"k"), Some(b"stays"), &vec![(&b""[..], None); count]).unwrap();
+            let bytes = builder.finish().unwrap();
+            let header = BatchHeader::parse(&bytes).unwrap();
+            match filter.judge(&header, &bytes, false, &mut Transactions::default()).unwrap().0 {
+                Left::Rebuilt(left) if is_rebuilt => {
+                    let records = Batch::parse(&left).unwrap().records().unwrap();
+                    assert_eq!(
+                        records.map(|record| record.unwrap().headers.len()).collect::<Vec<_>>(),
+                        [count]
+                    );
+                }
+                Left::Whole if !is_rebuilt => assert!(filter.has_kept_replaced.get()),
+                _ => panic!("{count}"),
+            }
+        }
     }
 
     #[test]
