@@ -382,7 +382,10 @@ impl GroupCoordinator {
         if id.len() > GROUP_ID_BYTES_MAX {
             return Err(ErrorCode::InvalidGroupId);
         }
-        if self.groups.len() >= GROUPS_MAX {
+        // A group stays when its members have left, so it needs room beside the committed offsets, even if it has none.
+        let has_room =
+            self.durable.group(id).is_some() || crate::memory::of_group(id) <= self.offsets_bytes_left;
+        if self.groups.len() >= GROUPS_MAX || !has_room {
             return Err(ErrorCode::PolicyViolation);
         }
         let id = records::own(id);

@@ -114,3 +114,19 @@ fn members_of_consumer_groups_count_with_all_that_they_send_and_get() {
     h.heartbeat(ConsumerHeartbeat { member_epoch: LEAVE_EPOCH, ..a.command() });
     assert_eq!(total(&h), 0);
 }
+
+#[test]
+fn no_group_is_made_without_memory_for_what_it_leaves_behind() {
+    let mut h = harness(1);
+    h.machine.set_offsets_bytes_left(100);
+    let mut a = Peer::new("a", &["t"]);
+    assert_ne!(h.heartbeat(a.join_command()).error, ErrorCode::None);
+    let token = h.join("classic", "");
+    assert_eq!(h.joined(token).error, ErrorCode::PolicyViolation);
+    assert!(h.machine.groups.is_empty());
+    h.machine.set_offsets_bytes_left(1 << 20);
+    a.join(&mut h);
+    h.machine.set_offsets_bytes_left(0);
+    let b = Peer::new("b", &["t"]);
+    assert_eq!(h.heartbeat(b.join_command()).error, ErrorCode::None, "the group exists already");
+}
