@@ -64,7 +64,7 @@ async fn fetch(url: &str, properties: &ListenerProperties) -> Result<KeySet, Str
     let document = match url.strip_prefix("file:") {
         Some(path) => {
             let path = path.strip_prefix("//").unwrap_or(path).to_owned();
-            let read = tokio::task::spawn_blocking(move || std::fs::read(path)).await;
+            let read = tokio::task::spawn_blocking(move || crate::small_file::read(&path)).await;
             read.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?.into()
         }
         None => timeout(REQUEST_TIME_MAX, get(url, properties))

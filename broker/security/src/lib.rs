@@ -51,6 +51,7 @@ pub mod protocol;
 pub mod publish;
 pub mod recipient;
 pub mod sasl;
+mod small_file;
 pub mod tls;
 pub mod tokens;
 pub mod turns;

@@ -233,9 +233,9 @@ impl ClientLogin {
         let file = file.ok_or_else(|| {
             SecurityError::new(TOKEN_URL, "is missing: specify the file containing the token as file:///PATH")
         })?;
-        let token = std::fs::read_to_string(file.strip_prefix("//").unwrap_or(file))
+        let token = crate::small_file::read(file.strip_prefix("//").unwrap_or(file))
             .map_err(|error| SecurityError::new(TOKEN_URL, format!("{file}: {error}")))?;
-        let password = Secret::new(token.trim());
+        let password = Secret::new(String::from_utf8_lossy(&token).trim());
         Ok(Self { mechanism, user: String::new(), password, by_token: false })
     }
 

@@ -1,7 +1,6 @@
 //! Loads keys, certificates and trusted authorities from PEM, PKCS#12 or JKS, as Kafka's `ssl.keystore.*` and `ssl.truststore.*`
 //! say.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use p12_keystore::{KeyStoreEntry, Pkcs12ImportPolicy};
@@ -13,9 +12,6 @@ use rustls::pki_types::{
 use super::{jks, pem};
 use crate::SecurityError;
 use crate::properties::ListenerProperties;
-
-/// Longest store that is read, in bytes.
-const FILE_BYTES_MAX: u64 = 16 << 20;
 
 /// What a binary store holds.
 #[derive(Default)]
@@ -111,11 +107,7 @@ fn read(
     if properties.is_written_by_clients(Path::new(location)) {
         return Err(fail("clients can write to files in the log directories".to_owned()));
     }
-    let metadata = fs::metadata(location).map_err(|error| fail(error.to_string()))?;
-    if metadata.len() > FILE_BYTES_MAX {
-        return Err(fail("it is too long".to_owned()));
-    }
-    fs::read(location).map_err(|error| fail(error.to_string()))
+    crate::small_file::read(location).map_err(|error| fail(error.to_string()))
 }
 
 fn utf8(property: &'static str, bytes: Vec<u8>) -> Result<String, SecurityError> {

@@ -79,13 +79,13 @@ fn authorities_come_out_of_every_form() {
 
 #[test]
 fn broken_stores_are_errors() {
-    let bytes = fs::read(fixture("key.jks")).unwrap();
+    let bytes = std::fs::read(fixture("key.jks")).unwrap();
     for length in 0..bytes.len() {
         assert!(open(&bytes[..length], Some("store-secret"), Some("store-secret")).is_err());
         // Without the digest the rest must not be believed either.
         drop(open(&bytes[..length], None, Some("store-secret")));
     }
-    let bytes = fs::read(fixture("key.p12")).unwrap();
+    let bytes = std::fs::read(fixture("key.p12")).unwrap();
     for length in (0..bytes.len()).step_by(7) {
         assert!(open(&bytes[..length], Some("store-secret"), None).is_err());
     }
