@@ -14,6 +14,7 @@ use ottla_replica::fetch_session::{
     SessionError, SlotChange, TopicKey,
 };
 use ottla_security::Principal;
+use ottla_security::answer_files::Reader;
 use ottla_wire::error_code::ErrorCode;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -69,6 +70,8 @@ pub struct FetchRequest {
     pub session_id: i32,
     /// Who asks; a session is only there for the one who began it.
     pub owner: Arc<Principal>,
+    /// Limits the files that the answer refers to.
+    pub reader: Reader,
     /// See [`ottla_replica::fetch_session`].
     pub session_epoch: i32,
     /// Whether the request names topics by id (from version 13 on).
@@ -333,15 +336,19 @@ fn look(
     }
     let mut pass = Pass { found: Vec::new(), bytes: 0, is_urgent: false };
     let mut without_room = Vec::new();
+    let mut files_left = request.reader.files_left();
     for _ in 0..inner.session.active_count() {
         let Some(slot) = inner.session.take_active() else { break };
-        if pass.bytes >= request.bytes_max && pass.bytes > 0 {
+        let is_out_of_files = files_left == 0;
+        if is_out_of_files || (pass.bytes >= request.bytes_max && pass.bytes > 0) {
             without_room.push(slot);
             if !is_full {
                 continue; // A full answer names every partition, also without records.
             }
         }
-        let result = look_at(manager, request, shell, &mut inner, slot, pass.bytes);
+        let bytes_so_far = if is_out_of_files { usize::MAX } else { pass.bytes };
+        let result = look_at(manager, request, shell, &mut inner, slot, bytes_so_far);
+        files_left = files_left.saturating_sub(usize::from(result.slice.is_some()));
         if result.is_throttled {
             without_room.push(slot);
         }
@@ -352,6 +359,8 @@ fn look(
             pass.found.push((slot, result));
         }
     }
+    // Waiting would bring no more.
+    pass.is_urgent |= files_left == 0 && pass.bytes > 0;
     inner.session.put_back(&without_room);
     Some(pass)
 }

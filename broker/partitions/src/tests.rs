@@ -62,6 +62,7 @@ fn request((session_id, session_epoch): (i32, i32), asked: &[(i32, i64)]) -> Fet
         rack: String::new(),
         listener: "PLAINTEXT".to_owned(),
         owner: Arc::new(Principal::user("alice")),
+        reader: Default::default(),
         session_id,
         session_epoch,
         uses_topic_ids: false,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use ottla_link::log_limit::LogLimit;
 use ottla_security::Principal;
+use ottla_security::answer_files::{OpenFiles, Reader};
 use ottla_security::turns::Asker;
 use ottla_wire::api::ApiKey;
 use ottla_wire::encode::{ErrorCounts, Segments, encode_counted_frame};
@@ -23,6 +24,8 @@ pub struct Response {
     pub segments: Segments,
     /// What `Segment::External` tokens stand for, by index.
     pub files: Vec<FileRange>,
+    /// Counts them until they are sent.
+    pub open_files: Option<OpenFiles>,
     /// A quota says: nothing more is read of this client for so long after the answer, in milliseconds (KIP-219).
     pub mute_ms: u32,
     /// The error codes in it, for the metrics.
@@ -157,10 +160,18 @@ impl Call {
         self.respond_with_files(body, Vec::new())
     }
 
+    /// Whose share of open files the answer uses.
+    pub fn reader(&self) -> Reader {
+        Reader::client(&self.principal, &self.client_host)
+    }
+
     /// Encodes an answer whose external records are `files`, by token.
     pub fn respond_with_files(&self, body: &impl Message, files: Vec<FileRange>) -> Response {
         match encode_counted_frame(self.api_key, self.version, self.correlation_id, body) {
-            Ok((segments, errors)) => Response { segments, files, errors, ..Response::default() },
+            Ok((segments, errors)) => {
+                let open_files = if files.is_empty() { None } else { self.reader().hold(files.len()) };
+                Response { segments, files, open_files, errors, ..Response::default() }
+            }
             Err(error) => {
                 // Only an answer that does not fit the protocol's integers gets here.
                 static FAILED: LogLimit = LogLimit::of_events();

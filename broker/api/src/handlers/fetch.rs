@@ -9,6 +9,7 @@ use ottla_partitions::{
     FetchAnswer, FetchRequest as Fetch, FetchResult, FetchingReplica, Isolation, PartitionTraffic, Permits,
 };
 use ottla_replica::fetch_session::{FINAL_EPOCH, PartitionKey, PartitionRequest, TopicKey};
+use ottla_security::answer_files::Reader;
 use ottla_wire::encode::Records;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::fetch_request::Topic;
@@ -155,6 +156,7 @@ fn translate(context: &BrokerContext, call: &Call, request: FetchRequest) -> Fet
         rack: request.rack_id.to_string(),
         listener: call.listener.to_string(),
         owner: Arc::clone(&call.principal),
+        reader: if replica_id >= 0 { Reader::default() } else { call.reader() },
         session_id,
         session_epoch,
         uses_topic_ids,

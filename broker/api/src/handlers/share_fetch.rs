@@ -159,6 +159,7 @@ fn translate(
     let bytes = |bytes: i32| usize::try_from(bytes).unwrap_or(0);
     let wait_ms = u64::try_from(request.max_wait_ms).unwrap_or(0).min(WAIT_MS_MAX);
     ShareFetch {
+        reader: Default::default(),
         group_id: session.group_id.clone(),
         member_id: session.member_id.clone(),
         wait: Duration::from_millis(wait_ms),
@@ -184,6 +185,7 @@ async fn read(
     mut fetch: ShareFetch,
     has_said: bool,
 ) -> Vec<SharePartitionAnswer> {
+    fetch.reader = call.reader();
     let access = context.access(call);
     let mut refused = Vec::new();
     fetch.partitions.retain(|partition| match access.topic_by_id(Operation::Read, partition.0) {

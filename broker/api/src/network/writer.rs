@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
+use ottla_security::answer_files::OpenFiles;
 use ottla_security::recipient::AnswerCharge;
 use ottla_wire::encode::Segment;
 use rustix::net::{SendAncillaryBuffer, SendFlags};
@@ -56,12 +57,14 @@ pub(crate) struct Outbox {
     written_bytes: u64,
     /// Memory of answers, each with the number of written bytes at which it is free.
     charges: VecDeque<(u64, AnswerCharge)>,
+    /// The same for their files.
+    open_files: VecDeque<(u64, OpenFiles)>,
 }
 
 impl Outbox {
     /// Queues an answer, with the memory that it holds.
     pub(crate) fn push(&mut self, response: Response, charge: Option<AnswerCharge>) {
-        let Response { segments, files, .. } = response;
+        let Response { segments, files, open_files, .. } = response;
         for segment in segments {
             match segment {
                 Segment::Bytes(bytes) if bytes.is_empty() => {}
@@ -78,6 +81,7 @@ impl Outbox {
             }
         }
         self.charges.extend(charge.map(|charge| (self.written_bytes + self.bytes, charge)));
+        self.open_files.extend(open_files.map(|files| (self.written_bytes + self.bytes, files)));
     }
 
     /// Whether it holds memory that is counted.
@@ -224,6 +228,9 @@ impl Outbox {
         self.written_bytes += written;
         while self.charges.front().is_some_and(|(end, _)| *end <= self.written_bytes) {
             self.charges.pop_front();
+        }
+        while self.open_files.front().is_some_and(|(end, _)| *end <= self.written_bytes) {
+            self.open_files.pop_front();
         }
         while written > 0 {
             let Some(front) = self.pieces.front_mut() else { return };

@@ -11,6 +11,7 @@ use ottla_link::log_limit::LogLimit;
 use ottla_partitions::read::FetchPartition;
 use ottla_partitions::waiter::{FetchInterest, InterestKind};
 use ottla_partitions::{FetchResult, Isolation, Partition, PartitionTraffic};
+use ottla_security::answer_files::Reader;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::records::{Batch, Batches, ControlRecord, EndTransaction};
 use ottla_wire::text::Text;
@@ -40,6 +41,8 @@ pub struct ShareFetch {
     pub wanted: Wanted,
     /// In the order in which they get room.
     pub partitions: Vec<SessionPartition>,
+    /// Limits the files that the answer refers to.
+    pub reader: Reader,
 }
 
 /// Records of a file.
@@ -203,8 +206,9 @@ impl ShareService {
         let settings = self.settings(&fetch.group_id);
         let mut records_left = fetch.wanted.records_max;
         let mut bytes_left = fetch.bytes_max;
+        let mut files_left = fetch.reader.files_left();
         for partition in &fetch.partitions {
-            if records_left <= 0 || bytes_left == 0 {
+            if records_left <= 0 || bytes_left == 0 || files_left == 0 {
                 break;
             }
             let (replica, leader_epoch) = match self.led(*partition) {
@@ -221,6 +225,7 @@ impl ShareService {
             records_left -= answer.acquired.iter().map(|part| part.last - part.first + 1).sum::<i64>();
             bytes_left =
                 bytes_left.saturating_sub(answer.records.as_ref().map_or(0, |records| records.length));
+            files_left -= usize::from(answer.records.is_some());
             found.push(answer);
         }
     }

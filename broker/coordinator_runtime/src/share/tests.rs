@@ -155,6 +155,7 @@ async fn a_fetch_ends_with_its_session_and_leaves_no_share_partitions_behind() {
         },
     );
     let fetch = |wait| ShareFetch {
+        reader: Default::default(),
         group_id: "g".into(),
         member_id: "m".into(),
         wait,
