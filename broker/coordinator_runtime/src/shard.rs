@@ -16,12 +16,12 @@ use ottla_link::Clock;
 use ottla_link::log_limit::LogLimit;
 use ottla_partitions::{AckState, AppendedRecords, Partition, Waiter};
 use ottla_wire::error_code::ErrorCode;
-use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use crate::lock::Lock;
 use crate::log::{Machine, append_refusal, encode, fate, load_machine, wait_for};
 use crate::term::Term;
 
@@ -183,7 +183,7 @@ pub struct Shard<C: Coordinator> {
     clock: Clock,
     commit_timeout: Duration,
     regularly: Vec<Regularly<C>>,
-    state: Mutex<State<C>>,
+    state: Lock<State<C>>,
     /// Something for the task: a first append in flight, an earlier timer, the end.
     changed: Notify,
 }
@@ -204,7 +204,7 @@ impl<C: Coordinator> Shard<C> {
             clock: Clock::default(),
             commit_timeout: Duration::from_millis(commit_timeout_ms),
             regularly,
-            state: Mutex::new(State {
+            state: Lock::new(State {
                 term: Term::new(Arc::clone(&partition), leader_epoch, machine),
                 in_flight: VecDeque::new(),
                 bytes_in_flight: 0,
