@@ -42,6 +42,7 @@ use ottla_proto::controller::RegisterBrokerRequest;
 use ottla_security::publish::token_secret;
 use ottla_security::turns::Turns;
 use ottla_security::{Memory, NodeSecurity, SecurityError};
+use ottla_tier_store::{TierOptions, TierStore};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -159,11 +160,15 @@ impl RegisteredBroker {
 
 impl Broker {
     /// Looks at the settings and binds the listeners.
-    pub async fn prepare(options: BrokerOptions) -> Result<PreparedBroker, StartError> {
+    pub async fn prepare(mut options: BrokerOptions) -> Result<PreparedBroker, StartError> {
         options.status.set("broker", Some("starting".into()));
         let cordoned = config::get_string(&options.properties, CORDONED);
         check_cordons(&options.replica.log_dirs, cordoned).map_err(OpenError::Cordoned)?;
         let security = security(&options)?;
+        if let Some(log_dir) = options.replica.log_dirs.first() {
+            options.replica.tier =
+                TierOptions::of(&options.properties, log_dir)?.map(TierStore::open).transpose()?;
+        }
         let mut listeners = Vec::new();
         for listener in &options.listeners {
             listeners

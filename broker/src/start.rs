@@ -7,9 +7,9 @@ use std::time::Duration;
 use ottla_api::context::BrokerContext;
 use ottla_link::{DirectoryStates, SessionEnd, SessionOptions, SessionSignals, follow_metadata, run_session};
 use ottla_metadata::image::BrokerId;
-use ottla_partitions::background;
 use ottla_partitions::replication::directory_updates;
 use ottla_partitions::replication::{fetcher, isr_updates, log_reports, predecessors};
+use ottla_partitions::{background, tier};
 use ottla_proto::controller as proto;
 use ottla_security::publish::Publisher;
 use tokio::sync::{Notify, watch};
@@ -68,6 +68,7 @@ impl Start<'_> {
         background::start(manager, self.tasks, self.stop);
         self.tasks.spawn(fetcher::run(Arc::clone(manager), self.stop.child_token()));
         self.tasks.spawn(predecessors::run(Arc::clone(manager), self.stop.child_token()));
+        tier::start(manager, self.context.controller.clone(), self.tasks, self.stop);
         let client = Arc::new(self.context.controller.clone());
         self.tasks.spawn(isr_updates::run(Arc::clone(manager), client, self.stop.child_token()));
     }

@@ -17,6 +17,9 @@ pub enum StartError {
     /// A listener cannot be protected as it is configured.
     #[error("cannot set up security for a listener: {0}")]
     Security(#[from] SecurityError),
+    /// The settings of tiered storage are wrong.
+    #[error(transparent)]
+    Tier(#[from] ottla_tier_store::OptionsError),
     /// The cluster does not take this broker, and says why.
     #[error("the cluster refused broker {0}: {1}")]
     Refused(i32, String),

@@ -323,6 +323,15 @@ impl Admin {
         }
     }
 
+    /// Compares a partition that this node leads with tiered storage.
+    pub(crate) async fn check_tier(
+        &mut self,
+        partition: proto::PartitionRef,
+    ) -> Result<proto::CheckTierReply, Failure> {
+        let request = self.request(partition);
+        self.client.check_tier(request).await.map(tonic::Response::into_inner).map_err(|s| self.refusal(&s))
+    }
+
     /// What this node holds on disk.
     pub(crate) async fn describe_replicas(
         &mut self,

@@ -8,8 +8,8 @@ use clap::{Arg, ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcom
 
 use crate::command::{
     acl, apply, broker, cluster, completion, config, consume, debug, dev, doctor, feature, group, log, man,
-    metadata, partition, perf, produce, producer, quorum, quota, schema, server, token, topic, transaction,
-    user, verify,
+    metadata, partition, perf, produce, producer, quorum, quota, schema, server, tier, token, topic,
+    transaction, user, verify,
 };
 use crate::output::Format;
 use crate::parse;
@@ -111,6 +111,9 @@ pub(crate) enum Command {
     /// Inspect and move partitions, and elect leaders
     #[command(subcommand)]
     Partition(partition::Partition),
+    /// Inspect and check tiered storage
+    #[command(subcommand)]
+    Tier(tier::Tier),
     /// Inspect, upgrade and downgrade cluster features
     #[command(subcommand)]
     Feature(feature::Feature),

@@ -233,3 +233,29 @@ groups:
           summary: "{{ $labels.instance }} cannot write dead letters"
           description: Share groups gave up records, and the dead-letter topic did not get them.
           runbook: docs/runbook.md#ottladeadlettersarelost
+
+      - alert: OttlaTierIsDown
+        expr: ottla_tier_store_up == 0
+        for: 10m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use tiered storage"
+          description: Its disks fill up, and consumers cannot read old records.
+          runbook: docs/runbook.md#ottlatierisdown
+
+      - alert: OttlaTierFallsBehind
+        expr: min_over_time(ottla_tier_copy_lag_bytes[30m]) > min_over_time(ottla_tier_copy_lag_bytes[30m] offset 30m)
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} has more and more segments to upload"
+          description: Segments stay on disk until they are in tiered storage, so the disks fill up.
+          runbook: docs/runbook.md#ottlatierfallsbehind
+
+      - alert: OttlaTierObjectsAreUnreadable
+        expr: increase(ottla_tier_unreadable_objects_total[10m]) > 0
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} has found a missing or damaged object in tiered storage"
+          description: Consumers cannot read past its records.
+          runbook: docs/runbook.md#ottlatierobjectsareunreadable

@@ -150,6 +150,40 @@ tests:
               description: Share groups gave up records, and the dead-letter topic did not get them.
               runbook: docs/runbook.md#ottladeadlettersarelost
 
+  - name: trouble with tiered storage is reported, and a lag that comes and goes is not
+    interval: 1m
+    input_series:
+      - {series: 'ottla_tier_store_up{job="ottla", instance="a"}', values: "1 0x20"}
+      - {series: 'ottla_tier_store_up{job="ottla", instance="b"}', values: "1 0x5 1x15"}
+      - {series: 'ottla_tier_copy_lag_bytes{job="ottla", instance="a"}', values: "0+1000x130"}
+      - {series: 'ottla_tier_copy_lag_bytes{job="ottla", instance="b"}', values: "0+1000x25 0+1000x25 0+1000x25 0+1000x25 0+1000x25"}
+      - {series: 'ottla_tier_unreadable_objects_total{job="ottla", instance="a"}', values: "0x5 1x20"}
+    alert_rule_test:
+      - alertname: OttlaTierIsDown
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {job: ottla, instance: a, severity: page}
+            exp_annotations:
+              summary: a cannot use tiered storage
+              description: Its disks fill up, and consumers cannot read old records.
+              runbook: docs/runbook.md#ottlatierisdown
+      - alertname: OttlaTierFallsBehind
+        eval_time: 125m
+        exp_alerts:
+          - exp_labels: {job: ottla, instance: a, severity: ticket}
+            exp_annotations:
+              summary: a has more and more segments to upload
+              description: Segments stay on disk until they are in tiered storage, so the disks fill up.
+              runbook: docs/runbook.md#ottlatierfallsbehind
+      - alertname: OttlaTierObjectsAreUnreadable
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {job: ottla, instance: a, severity: page}
+            exp_annotations:
+              summary: a has found a missing or damaged object in tiered storage
+              description: Consumers cannot read past its records.
+              runbook: docs/runbook.md#ottlatierobjectsareunreadable
+
   - name: a failed disk is reported immediately
     interval: 15s
     input_series:

@@ -59,6 +59,9 @@ def named():
 def main():
     page = pathlib.Path(sys.argv[1]).read_text()
     there, wanted = offered(page), named()
+    if "ottla_tier_store_up" not in there:
+        # A broker without tiered storage has none of these. The Rust tests check their names on one that has it.
+        wanted = {name: files for name, files in wanted.items() if not name.startswith("ottla_tier_")}
     missing = {name: files for name, files in wanted.items() if name not in there}
     for name, files in sorted(missing.items()):
         print(f"{name} is not at /metrics but in {', '.join(sorted(files))}")

@@ -11,6 +11,7 @@
 //! | [`producer_ids`] | producer ids from blocks that the controller allocates |
 //! | `directory_states` | the log directories that the broker reports |
 //! | `status`, `measures` | whether the node is ready, and what is counted for its metrics |
+//! | `throttle` | limits bytes per second |
 //! | [`control_runtime`] | threads for what must never wait: Raft, the session, health checks |
 //! | [`log_limit`] | limits log lines that clients could cause again and again |
 //!
@@ -30,6 +31,7 @@ mod question;
 mod session;
 mod status;
 mod steady_time;
+mod throttle;
 
 pub use client::{ControllerClient, LinkError};
 pub use control_runtime::ControlRuntime;
@@ -41,3 +43,4 @@ pub use measures::{Counter, Times};
 pub use question::{Decided, Question, SubmitError};
 pub use session::{SessionEnd, SessionOptions, SessionSignals, run_session};
 pub use status::NodeStatus;
+pub use throttle::Throttle;

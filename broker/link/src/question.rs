@@ -95,6 +95,7 @@ questions! {
     ExpireDelegationToken => DelegationToken(DelegationTokenReply),
     AssignReplicasToDirectories => AssignReplicasToDirectories(AssignReplicasToDirectoriesReply),
     ReportLogs => ReportLogs(ReportLogsReply),
+    ReportDeletedFolders => ReportDeletedFolders(ReportDeletedFoldersReply),
     UnregisterController => UnregisterController(UnregisterControllerReply),
 }
 

@@ -37,6 +37,9 @@ pub struct LogConfig {
     pub flush_ms: i64,
     /// `producer.id.expiration.ms`.
     pub producer_id_expiration_ms: i64,
+    /// Earlier records may be in tiered storage. So the log keeps their leader epochs, and the producer snapshots of all its segments: a
+    /// new replica may start at any of them.
+    pub is_tiered: bool,
 }
 
 impl LogConfig {
@@ -71,6 +74,7 @@ impl Default for LogConfig {
             flush_messages: i64::MAX,
             flush_ms: i64::MAX,
             producer_id_expiration_ms: 24 * 3_600_000,
+            is_tiered: false,
         }
     }
 }

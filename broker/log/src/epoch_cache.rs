@@ -107,6 +107,21 @@ impl EpochCache {
         self.write()
     }
 
+    /// The epochs that began before an offset, with their first offsets.
+    pub(crate) fn before(&self, offset: i64) -> Vec<(i32, i64)> {
+        self.entries.iter().copied().filter(|(_, start)| *start < offset).collect()
+    }
+
+    /// Replaces all entries, on disk too: no record of this log could bring them back.
+    pub(crate) fn replace(&mut self, entries: &[(i32, i64)]) -> Result<(), LogError> {
+        self.entries.clear();
+        for (epoch, start) in entries {
+            self.begin(*epoch, *start);
+        }
+        (self.in_file, self.is_dirty) = (OTHER, true);
+        self.sync()
+    }
+
     pub(crate) fn clear(&mut self) -> Result<(), LogError> {
         self.entries.clear();
         self.write()

@@ -11,6 +11,7 @@
 //! | `recovery` | opens a log after a clean stop or a crash |
 //! | `segment_list` | notices when a data file or a transaction index has disappeared or lost its end |
 //! | `retention` | chooses the segments to delete |
+//! | `tiering` | what tiered storage needs from a log |
 //! | [`compaction`] | keeps the last value of each key |
 //! | `batch_reader` | reads a data file from start to end and checks every batch |
 //! | [`producer_state`] | sequence numbers and open transactions; [`snapshot`] is their file |
@@ -47,6 +48,7 @@ pub mod segment;
 mod segment_file;
 mod segment_list;
 pub mod snapshot;
+mod tiering;
 mod time_search;
 pub mod transaction_index;
 mod truncate;
@@ -63,5 +65,6 @@ pub use log::{AppendInfo, Log};
 pub use read::ReadSlice;
 pub use recovery::{LoadProgress, LoadReport, OpenOptions};
 pub use retention::{DeletionTicket, remove_files};
+pub use tiering::{Past, SegmentSummary, TierFile};
 pub use time_search::{Found, TimeQuery, Timed, TimedBatch};
 pub use transaction_index::Aborted;

@@ -555,7 +555,8 @@ impl Log {
         }
         let first = self.segments.first().map_or(0, Segment::base_offset);
         let of_deleted = self.snapshots.partition_point(|offset| *offset < first);
-        let old = self.snapshots.len().saturating_sub(SNAPSHOTS_KEPT).max(of_deleted).min(needed);
+        let kept = if self.config.is_tiered { usize::MAX } else { SNAPSHOTS_KEPT };
+        let old = self.snapshots.len().saturating_sub(kept).max(of_deleted).min(needed);
         for offset in &self.snapshots[..old] {
             fs::remove(&snapshot::path(&self.directory, *offset))?;
         }

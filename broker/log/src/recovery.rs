@@ -356,15 +356,22 @@ impl Log {
         Ok((ProducerState::default(), self.log_start_offset))
     }
 
+    /// The state of the producers before an offset.
+    pub(crate) fn producers_at(&mut self, offset: i64) -> Result<ProducerState, LogError> {
+        let (mut producers, from) = self.latest_snapshot(offset)?;
+        replay(&self.segments, &mut producers, from, offset)?;
+        Ok(producers)
+    }
+
     /// To be called before the segments before an offset are deleted. Not every segment has a snapshot, and after a crash, nothing
     /// else would tell of the producers that wrote to the deleted ones.
     pub(crate) fn keep_producers_before(&mut self, first_left: i64) -> Result<(), LogError> {
-        let usable_until = self.recovery_floor().max(first_left);
+        let usable_until =
+            if self.config.is_tiered { first_left } else { self.recovery_floor().max(first_left) };
         if self.snapshots.iter().any(|offset| (first_left..=usable_until).contains(offset)) {
             return Ok(());
         }
-        let (mut producers, from) = self.latest_snapshot(first_left)?;
-        replay(&self.segments, &mut producers, from, first_left)?;
+        let producers = self.producers_at(first_left)?;
         let path = snapshot::path(&self.directory, first_left);
         snapshot::write(&path, &producers)?;
         self.unsynced_snapshots.push(path);

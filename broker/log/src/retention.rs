@@ -132,9 +132,13 @@ impl Log {
         self.segments.windows(2).take_while(is_passed).count()
     }
 
-    /// The file may wait for room: it is a cache, and the next flush writes it.
     fn forget_first_epochs(&mut self) -> Result<(), LogError> {
-        match self.epochs.truncate_from_start(self.log_start_offset) {
+        if self.config.is_tiered { Ok(()) } else { self.forget_epochs_before(self.log_start_offset) }
+    }
+
+    /// Forgets the leader epochs of records that are gone. The file may wait for room: it is a cache, and the next flush writes it.
+    pub fn forget_epochs_before(&mut self, offset: i64) -> Result<(), LogError> {
+        match self.epochs.truncate_from_start(offset) {
             Err(error) if error.is_passing() => Ok(()),
             forgotten => forgotten,
         }
@@ -144,21 +148,9 @@ impl Log {
         self.segments.last().is_some_and(|active| active.size() > 0 && self.is_expired(active, now_ms))
     }
 
-    /// By the youngest record. A time stamp in the future would hold a segment for ever: it counts as the time at which
-    /// the file was last written.
     fn is_expired(&self, segment: &Segment, now_ms: i64) -> bool {
-        if self.config.retention_ms < 0 || segment.size() == 0 {
-            return false;
-        }
-        let written_ms = || {
-            let modified = std::fs::metadata(segment.path()).and_then(|metadata| metadata.modified()).ok()?;
-            i64::try_from(modified.duration_since(std::time::UNIX_EPOCH).ok()?.as_millis()).ok()
-        };
-        let youngest = match segment.max_timestamp {
-            timestamp if timestamp < 0 || timestamp > now_ms => written_ms().unwrap_or(now_ms),
-            timestamp => timestamp,
-        };
-        now_ms - youngest > self.config.retention_ms
+        let retention_ms = self.config.retention_ms;
+        retention_ms >= 0 && segment.size() > 0 && now_ms - segment.newest_ms(now_ms) > retention_ms
     }
 
     /// Moves the log's start; what is before it is not served any more.

@@ -180,6 +180,19 @@ impl Segment {
         self.data.path()
     }
 
+    /// The time from which its age counts: that of its newest record. A timestamp in the future would keep a segment for ever, so then
+    /// the time at which the file was last written counts.
+    pub(crate) fn newest_ms(&self, now_ms: i64) -> i64 {
+        let written_ms = || {
+            let modified = std::fs::metadata(self.path()).and_then(|metadata| metadata.modified()).ok()?;
+            i64::try_from(modified.duration_since(std::time::UNIX_EPOCH).ok()?.as_millis()).ok()
+        };
+        match self.max_timestamp {
+            timestamp if timestamp < 0 || timestamp > now_ms => written_ms().unwrap_or(now_ms),
+            timestamp => timestamp,
+        }
+    }
+
     /// Opens the data file.
     pub(crate) fn file(&self) -> Result<Arc<File>, LogError> {
         let mut place = self.file.lock();

@@ -37,6 +37,12 @@ pub(crate) fn path(directory: &Path, offset: i64) -> PathBuf {
 
 /// Writes a snapshot.
 pub(crate) fn write(path: &Path, state: &ProducerState) -> Result<(), LogError> {
+    let bytes = encode(state).map_err(|reason| LogError::corrupt(path, 0, reason))?;
+    fs::replace(path, &bytes, Durability::Unsynced)
+}
+
+/// The content of a snapshot.
+pub(crate) fn encode(state: &ProducerState) -> Result<Vec<u8>, String> {
     let entries = state.producers().flat_map(|(producer_id, producer)| {
         let entry = move |batch: Option<&KnownBatch>| ProducerEntry {
             producer_id,
@@ -55,11 +61,11 @@ pub(crate) fn write(path: &Path, state: &ProducerState) -> Result<(), LogError> 
     let snapshot = ProducerSnapshot { crc: 0, producer_entries: entries.collect() };
     let mut encoder = ottla_wire::encode::Encoder::new();
     encoder.i16(VERSION);
-    snapshot.encode(&mut encoder, VERSION).map_err(|error| LogError::corrupt(path, 0, error.to_string()))?;
+    snapshot.encode(&mut encoder, VERSION).map_err(|error| error.to_string())?;
     let mut bytes = encoder.finish().into_bytes().to_vec();
     let crc = ottla_wire::records::checksum(&bytes[ENTRIES_AT..]);
     bytes[2..ENTRIES_AT].copy_from_slice(&crc.to_be_bytes());
-    fs::replace(path, &bytes, Durability::Unsynced)
+    Ok(bytes)
 }
 
 /// Producers that had an open transaction when a snapshot was taken, each once for every batch that is known of it.

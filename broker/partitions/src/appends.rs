@@ -17,6 +17,7 @@ use ottla_wire::records::inspect::Inspector;
 
 use super::partition::{Partition, State, hint};
 use super::rules::{Checked, Unchecked};
+use super::tier::replica::log_start;
 use super::transactions::Admission;
 use super::waiter::{Waiter, Wakes};
 
@@ -293,7 +294,7 @@ impl Partition {
             Ok(info) => info,
             Err(error) => return Err(self.refuse_append(state, error, wakes)),
         };
-        let (log_start_offset, log_end) = (log.log_start_offset(), log.end_offset());
+        let (log_start_offset, log_end) = (log_start(log, state.tier.as_deref()), log.end_offset());
         if let Some(producer_id) = producer {
             state.verifications.end(producer_id);
         }

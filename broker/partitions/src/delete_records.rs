@@ -6,6 +6,7 @@ use ottla_replica::Input;
 use ottla_wire::error_code::ErrorCode;
 
 use super::partition::{Partition, State};
+use super::tier::replica::log_start;
 use super::waiter::{InterestKind, Waiter, Wakes};
 
 /// A parked `DeleteRecords` reply.
@@ -64,10 +65,11 @@ impl Partition {
         wakes: &mut Wakes,
     ) -> Result<(), ErrorCode> {
         let Some(log) = &mut state.log else { return Err(ErrorCode::KafkaStorageError) };
-        if target <= log.log_start_offset() {
+        if target <= log_start(log, state.tier.as_deref()).min(log.log_start_offset()) {
             return Ok(());
         }
-        if let Err(error) = log.increment_log_start_offset(target) {
+        let in_store = state.tier.as_mut().map_or(Ok(()), |tier| tier.start_at(target, log));
+        if let Err(error) = in_store.and_then(|()| log.increment_log_start_offset(target)) {
             self.broken(state, &error, wakes);
             return Err(ErrorCode::KafkaStorageError);
         }
@@ -89,7 +91,9 @@ impl Partition {
         if !state.machine.is_leader() {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
-        Some(state.machine.low_watermark()).filter(|low| *low >= target).ok_or(ErrorCode::RequestTimedOut)
+        Some(state.machine.low_watermark())
+            .filter(|low| *low >= target)
+            .ok_or(ErrorCode::RequestTimedOut)
     }
 
     pub(crate) fn release_low_watermark(state: &mut State, wakes: &mut Wakes) {

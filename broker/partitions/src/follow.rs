@@ -7,6 +7,7 @@ use ottla_replica::Input;
 use ottla_replica::follower::{EpochEnd, truncation_offset};
 
 use super::partition::{Partition, State};
+use super::tier::replica::log_start;
 use super::waiter::Wakes;
 
 /// Where a follower fetches next.
@@ -62,10 +63,10 @@ impl History {
 }
 
 /// Where to cut a log whose history parts from another one there. Then the two are compared again.
-pub(super) fn cut_for(log: &Log, diverging: EpochEnd) -> i64 {
+pub(super) fn cut_for(log: &Log, log_start: i64, diverging: EpochEnd) -> i64 {
     let own = log.end_offset_for_epoch(diverging.epoch);
     let own = own.map(|(epoch, end_offset)| EpochEnd { epoch, end_offset });
-    truncation_offset(diverging, own, (log.log_start_offset(), log.end_offset()))
+    truncation_offset(diverging, own, (log_start, log.end_offset()))
 }
 
 impl Partition {
@@ -75,13 +76,13 @@ impl Partition {
         let log = Self::following(&state, leader_epoch)?;
         Ok(FetchPosition {
             offset: log.end_offset(),
-            log_start_offset: log.log_start_offset(),
+            log_start_offset: log_start(log, state.tier.as_deref()),
             last_fetched_epoch: log.latest_epoch().unwrap_or(-1),
             leader_epoch,
         })
     }
 
-    fn following(state: &State, leader_epoch: i32) -> Result<&Log, FollowError> {
+    pub(crate) fn following(state: &State, leader_epoch: i32) -> Result<&Log, FollowError> {
         if !state.machine.is_follower() || state.machine.leader_epoch() != leader_epoch {
             return Err(FollowError::Outdated(leader_epoch));
         }
@@ -133,6 +134,9 @@ impl Partition {
             self.shared.counters.replicated_bytes.add(records.len());
         }
         let log_end = log.end_offset();
+        if let Some(tier) = &mut state.tier {
+            tier.reconciled(leader_epoch);
+        }
         if !records.is_empty() {
             self.sync_later(state);
         }
@@ -172,25 +176,29 @@ impl Partition {
     ) -> Result<(), FollowError> {
         Self::following(state, leader_epoch)?;
         let Some(log) = &mut state.log else { return Err(FollowError::Offline) };
-        let offset = cut_for(log, diverging);
+        let offset = cut_for(log, log_start(log, state.tier.as_deref()), diverging);
         let high_watermark = state.machine.high_watermark();
         if offset < high_watermark {
             tracing::warn!(topic = %self.topic(), partition = self.index(), offset, high_watermark, "truncating committed records because of an unclean election or data loss at the leader");
         }
         tracing::info!(topic = %self.topic(), partition = self.index(), offset, log_end = log.end_offset(), diverging_epoch = diverging.epoch, diverging_end = diverging.end_offset, own_epoch = log.latest_epoch(), "truncating records that the leader does not have");
         self.shared.counters.truncations.add(1);
-        if let Err(error) = log.truncate_to(offset) {
+        let cut = match &mut state.tier {
+            Some(tier) => tier.truncate_log(log, offset),
+            None => log.truncate_to(offset),
+        };
+        if let Err(error) = cut {
             self.broken(state, &error, wakes);
             return Err(self.cut_short(state, &error, offset));
         }
-        let (log_start, log_end) = (log.log_start_offset(), log.end_offset());
+        let (log_start, log_end) = (log_start(log, state.tier.as_deref()), log.end_offset());
         self.shared.log_was_cut.notify_one();
         self.step(state, Input::Truncated { log_start, log_end }, wakes);
         Ok(())
     }
 
     /// A log that was to be cut needs what was to stay, and no more, to go on when it is opened again.
-    fn cut_short(&self, state: &State, error: &LogError, offset: i64) -> FollowError {
+    pub(crate) fn cut_short(&self, state: &State, error: &LogError, offset: i64) -> FollowError {
         if state.log.is_some() {
             return FollowError::Refused(error.to_string());
         }
@@ -229,7 +237,8 @@ impl Partition {
             tracing::warn!(topic = %self.topic(), partition = self.index(), own_end, leader_start, "the leader no longer has the next record that this replica needs; starting over");
             self.shared.counters.truncations.add(1);
         }
-        if let Err(error) = log.truncate_fully_and_start_at(leader_start) {
+        let cleared = state.tier.as_mut().map_or(Ok(()), |tier| tier.clear(leader_start, log));
+        if let Err(error) = cleared.and_then(|()| log.truncate_fully_and_start_at(leader_start)) {
             self.broken(state, &error, wakes);
             return Err(self.cut_short(state, &error, 0));
         }

@@ -236,6 +236,7 @@ impl ReplicaManager {
 
     fn apply_configs(&self, image: &MetadataImage, changed: &ChangedConfigs) {
         self.shared.throttles.apply(image, &self.properties, self.shared.options.broker_id);
+        self.apply_tier_limits();
         self.directories.apply_cordons(config::broker_value(
             image,
             &self.properties,

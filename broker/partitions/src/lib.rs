@@ -27,6 +27,7 @@
 //! | [`shared`] | queues, counters and directories that all partitions share |
 //! | [`options`] | settings |
 //! | `traffic` | what was written to a partition and read from it |
+//! | [`tier`] | tiered storage: uploads, retention, reads of old records |
 //! | [`replication`] | copies records from other leaders, and proposes ISRs |
 //!
 //! This crate uses `ottla-log` for files and `ottla-replica` for decisions. It knows no coordinators, requests or clients.
@@ -53,6 +54,7 @@ pub mod rules;
 pub mod sessions;
 pub mod shared;
 pub mod throttles;
+pub mod tier;
 mod traffic;
 pub mod transactions;
 mod unmade;
@@ -67,6 +69,7 @@ pub use loading::Recovery;
 pub use manager::{ReplicaManager, TopicReplicas};
 pub use moves::HeldReplica;
 pub use options::ReplicaOptions;
+pub use ottla_tier_store::{Operation, TierStore};
 pub use partition::Partition;
 pub use read::{FetchResult, FetchingReplica, FoundOffset, Isolation, OffsetQuery, PartitionView};
 pub use sessions::{FetchAnswer, FetchRequest, FetchSessions, Permits};

@@ -112,6 +112,9 @@ impl ReplicaManager {
         properties: Arc<BTreeMap<String, String>>,
         grant: Arc<Grant>,
     ) -> Result<Arc<Self>, OpenError> {
+        if let Some(store) = &options.tier {
+            store.clear_cache();
+        }
         let shared = ReplicaShared::new(options, grant);
         let found = directories.load(&shared, &properties)?;
         let selector = config::get_string(&properties, "replica.selector.class");

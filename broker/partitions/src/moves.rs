@@ -143,7 +143,9 @@ impl Partition {
         if let Some(epoch) = copy.latest_epoch() {
             match History::compare(log, epoch, copy.end_offset()) {
                 History::Shared => {}
-                History::PartsAt(diverging) => return Ok(Some(Next::Truncate(cut_for(copy, diverging)))),
+                History::PartsAt(diverging) => {
+                    return Ok(Some(Next::Truncate(cut_for(copy, copy.log_start_offset(), diverging))));
+                }
                 History::Unknown => return Ok(Some(Next::StartOver(start))),
             }
         }
@@ -213,7 +215,7 @@ impl Partition {
             copy.flush()?;
         }
         let Some(old) = state.log.take() else { return Err(CopyEnd::Stopped) };
-        if let Err(error) = Self::adopt(&state, &old, &mut copy, &path) {
+        if let Err(error) = Self::adopt(&mut state, &old, &mut copy, &path) {
             state.log = Some(old);
             return Err(error.into());
         }
@@ -235,10 +237,14 @@ impl Partition {
         }
     }
 
-    fn adopt(state: &State, old: &Log, copy: &mut Log, path: &Path) -> Result<(), LogError> {
+    fn adopt(state: &mut State, old: &Log, copy: &mut Log, path: &Path) -> Result<(), LogError> {
         let start = old.log_start_offset();
         if start > copy.log_start_offset() {
             copy.increment_log_start_offset(start)?;
+        }
+        if let Some(tier) = &mut state.tier {
+            copy.copy_epochs(old)?;
+            tier.save(copy)?;
         }
         if let Some(epoch) = old.latest_epoch().filter(|epoch| Some(*epoch) > copy.latest_epoch()) {
             // A leader has begun, and has written nothing yet.

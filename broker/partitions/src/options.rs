@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_security::PeerSecurity;
+use ottla_tier_store::TierStore;
 
 use super::cleaner::CleanerOptions;
 use super::loading::Recovery;
@@ -49,6 +50,8 @@ pub struct ReplicaOptions {
     pub cleaner: CleanerOptions,
     /// Where the start tells how far it is.
     pub recovery: Arc<Recovery>,
+    /// Tiered storage; `None` if this broker has none.
+    pub tier: Option<Arc<TierStore>>,
 }
 
 impl ReplicaOptions {
@@ -74,6 +77,7 @@ impl ReplicaOptions {
             fetch_session_slots: 1_000,
             cleaner: CleanerOptions::default(),
             recovery: Arc::default(),
+            tier: None,
         }
     }
 }

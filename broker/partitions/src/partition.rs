@@ -28,6 +28,7 @@ use super::refused::RefusedBatches;
 use super::replication::directory_updates::Absence;
 use super::rules::Rules;
 use super::shared::{Following, IsrProposal, LogDir, PartitionId, ReplicaShared};
+use super::tier::replica::{ReplicaTier, log_start};
 use super::upkeep::Checkpointed;
 use super::waiter::{FetchInterest, InterestKind, Wakes};
 use crate::PartitionTraffic;
@@ -54,6 +55,8 @@ pub struct State {
     pub(crate) machine: PartitionMachine,
     /// None: it cannot be used, its directory is offline, or the replica was removed.
     pub log: Option<Box<Log>>,
+    /// What this replica has in tiered storage. None: its topic does not use it.
+    pub(crate) tier: Option<Box<ReplicaTier>>,
     /// What the checkpoints say about a log that exists but cannot be used.
     pub(super) unusable: Option<Checkpointed>,
     /// Where the log lies.
@@ -127,6 +130,7 @@ impl Partition {
         checkpointed: Option<Checkpointed>,
     ) -> Self {
         let options = rules.machine_options(&shared.options);
+        let tier = log.as_deref_mut().and_then(|log| ReplicaTier::open(log, rules.tier()));
         let high_watermark = log.as_ref().zip(checkpointed).map_or(0, |(log, checkpointed)| {
             checkpointed
                 .high_watermark
@@ -143,6 +147,7 @@ impl Partition {
             absence: (checkpointed.is_some() && log.is_none()).then_some(Absence::Lost),
             leaving: None,
             log,
+            tier,
             log_dir,
             is_short: false,
             was_never_flushed: false,
@@ -232,6 +237,14 @@ impl Partition {
         self.state.lock()
     }
 
+    /// Runs work under the lock, and then wakes those whom it names.
+    pub(crate) fn locked<T>(&self, work: impl FnOnce(&mut State, &mut Wakes) -> T) -> T {
+        let mut wakes = Wakes::default();
+        let result = work(&mut self.state.lock(), &mut wakes);
+        wakes.run();
+        result
+    }
+
     // --- steps of the machine ---
 
     /// Reports a fact to the machine and executes its effects, except wake-ups: those are the caller's, without the lock.
@@ -301,7 +314,7 @@ impl Partition {
         }
     }
 
-    fn mark_all(state: &State, wakes: &mut Wakes) {
+    pub(crate) fn mark_all(state: &State, wakes: &mut Wakes) {
         for entry in &state.interests {
             entry.interest.mark(entry.slot);
             wakes.add_interest(&entry.interest);
@@ -351,7 +364,7 @@ impl Partition {
     pub fn assign_as(&self, partition: &PartitionImage, rules: &Arc<Rules>) {
         let mut wakes = Wakes::default();
         let mut state = self.state.lock();
-        self.take_rules(&mut state, rules);
+        self.take_rules(&mut state, rules, &mut wakes);
         state.machine.set_options(rules.machine_options(&self.shared.options));
         if let Some(log) = &state.log {
             let assignment = Assignment {
@@ -360,7 +373,7 @@ impl Partition {
                 partition_epoch: partition.partition_epoch.0,
                 replicas: partition.replicas.iter().map(|replica| replica.0).collect(),
                 isr: partition.isr.iter().map(|replica| replica.0).collect(),
-                log_start: log.log_start_offset(),
+                log_start: log_start(log, state.tier.as_deref()),
                 log_end: log.end_offset(),
                 synced_end: log.recovery_point(),
                 rivals: Rivals {
@@ -391,6 +404,7 @@ impl Partition {
             return false;
         }
         log.update_high_watermark(state.machine.high_watermark());
+        state.tier = ReplicaTier::open(&mut log, self.rules().tier());
         state.log = Some(log);
         state.unusable = None;
         state.log_dir = log_dir;
@@ -401,18 +415,19 @@ impl Partition {
     pub fn set_rules(&self, rules: &Arc<Rules>) {
         let mut wakes = Wakes::default();
         let mut state = self.state.lock();
-        self.take_rules(&mut state, rules);
+        self.take_rules(&mut state, rules, &mut wakes);
         self.step(&mut state, Input::Options(rules.machine_options(&self.shared.options)), &mut wakes);
         self.sync_rest(&state);
         drop(state);
         wakes.run();
     }
 
-    fn take_rules(&self, state: &mut State, rules: &Arc<Rules>) {
+    fn take_rules(&self, state: &mut State, rules: &Arc<Rules>, wakes: &mut Wakes) {
         self.rules.store(Arc::clone(rules));
         if let Some(log) = &mut state.log {
             log.set_config(rules.log_config());
         }
+        self.take_tier_rules(state, rules.tier(), wakes);
     }
 
     /// The log is not back: somebody else is to lead.

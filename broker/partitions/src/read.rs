@@ -5,10 +5,13 @@ use std::sync::Arc;
 use ottla_log::{Found, Log, LogError, ReadSlice, TimeQuery, Timed};
 use ottla_replica::follower::EpochEnd;
 use ottla_replica::{FollowerView, Input};
+use ottla_tier_store::Found as Searched;
 use ottla_wire::error_code::ErrorCode;
 
 use super::follow::History;
 use super::partition::{Partition, State, hint};
+use super::tier::read::Place;
+use super::tier::replica::{ReplicaTier, log_start};
 use super::waiter::Wakes;
 use crate::PartitionTraffic;
 
@@ -116,6 +119,12 @@ pub enum OffsetQuery {
     Latest,
     /// The first offset.
     Earliest,
+    /// The first offset on disk; earlier ones may be in tiered storage.
+    EarliestLocal,
+    /// The last offset in tiered storage.
+    LatestTiered,
+    /// The first offset that still has to be copied to tiered storage.
+    EarliestPendingUpload,
     /// The record with the greatest time stamp.
     MaxTimestamp,
     /// The first record at or after a time, in milliseconds since 1970.
@@ -184,12 +193,17 @@ pub struct PartitionView {
 impl Partition {
     /// Reads for a consumer or a follower; a follower's fetch also says how far it is.
     pub fn fetch(&self, fetch: &FetchPartition) -> FetchResult {
-        let mut wakes = Wakes::default();
-        let mut state = self.lock();
-        let result = self.fetch_locked(&mut state, fetch, &mut wakes);
-        drop(state);
-        wakes.run();
-        let result = result.unwrap_or_else(|refused| *refused);
+        let mut fetch = *fetch;
+        let result = loop {
+            let mut place = None;
+            let result = self.locked(|state, wakes| self.fetch_locked(state, &fetch, &mut place, wakes));
+            let result = result.unwrap_or_else(|refused| *refused);
+            let Some(place) = place else { break result };
+            match self.read_tiered(place, &fetch, result) {
+                Ok(result) => break result,
+                Err(next_offset) => fetch.offset = next_offset,
+            }
+        };
         // A follower is told where to start over; a consumer asks for that by itself.
         if result.error == ErrorCode::OffsetOutOfRange && fetch.replica.is_none() {
             return FetchResult::refused(ErrorCode::OffsetOutOfRange);
@@ -197,10 +211,12 @@ impl Partition {
         result
     }
 
+    /// If the records are only in tiered storage, this sets `place` and leaves them out.
     fn fetch_locked(
         &self,
         state: &mut State,
         fetch: &FetchPartition,
+        place: &mut Option<Place>,
         wakes: &mut Wakes,
     ) -> Result<FetchResult, Box<FetchResult>> {
         self.check_reader(state, fetch.current_leader_epoch, fetch.replica.is_none() && fetch.allow_follower)
@@ -215,6 +231,12 @@ impl Partition {
         let is_doubtful = fetch.replica.is_none() && self.may_be_replaced(state);
         let not_leader = || Box::new(FetchResult::refused(ErrorCode::NotLeaderOrFollower));
         let diverging = Self::divergence(state, fetch);
+        if let (Some(_), Some(log), Some(tier)) = (fetch.replica, &state.log, &state.tier)
+            && !matches!(diverging, Ok(Some(_)))
+            && tier.sends_follower_on(log, fetch, diverging.is_err() || fetch.offset > log.end_offset())
+        {
+            return Err(Box::new(FetchResult::refused(ErrorCode::OffsetMovedToTieredStorage)));
+        }
         if is_doubtful && !matches!(diverging, Ok(None)) {
             return Err(not_leader());
         }
@@ -254,6 +276,12 @@ impl Partition {
         }
         if fetch.offset >= end || (fetch.bytes_max == 0 && !fetch.at_least_one_batch) {
             result.aborted = (fetch.isolation == Isolation::ReadCommitted).then(Vec::new);
+            return Ok(result);
+        }
+        if let (Some(log), Some(tier)) = (&state.log, &state.tier)
+            && fetch.offset < log.log_start_offset()
+        {
+            *place = Some(tier.place_of(self, log, fetch.offset..end).map_err(FetchResult::refused)?);
             return Ok(result);
         }
         let is_throttled = fetch.replica.is_some_and(|replica| self.is_throttled(state, replica.broker_id));
@@ -370,6 +398,14 @@ impl Partition {
         match History::compare(log, fetch.last_fetched_epoch, fetch.offset) {
             History::Shared => Ok(None),
             History::PartsAt(EpochEnd { epoch, end_offset }) => Ok(Some((epoch, end_offset))),
+            // If the file of epochs was lost, the log does not know those of the records in tiered storage.
+            History::Unknown
+                if state.tier.is_some()
+                    && fetch.replica.is_none()
+                    && fetch.offset <= log.log_start_offset() =>
+            {
+                Ok(None)
+            }
             // The reader starts over at the log's start.
             History::Unknown => {
                 Err(Box::new(FetchResult { error: ErrorCode::OffsetOutOfRange, ..Self::offsets(state) }))
@@ -383,12 +419,13 @@ impl Partition {
         FetchResult {
             high_watermark,
             last_stable_offset: log.last_stable_offset(high_watermark),
-            log_start_offset: log.log_start_offset(),
+            log_start_offset: log_start(log, state.tier.as_deref()),
             ..FetchResult::refused(ErrorCode::None)
         }
     }
 
-    /// ListOffsets. `isolation` none: a follower, which sees the whole log.
+    /// ListOffsets. `isolation` none: a follower, which sees the whole log. `REPLICA_NOT_AVAILABLE`: the search needs records
+    /// that are being downloaded from tiered storage.
     pub fn list_offset(
         &self,
         query: OffsetQuery,
@@ -416,27 +453,45 @@ impl Partition {
     ) -> Result<FoundOffset, ErrorCode> {
         let mut from = 0;
         loop {
-            let (timed, reach) = {
-                let state = self.lock();
-                self.check_reader(&state, current_leader_epoch, allow_follower)?;
-                let log = state.log.as_ref().ok_or(ErrorCode::KafkaStorageError)?;
-                let reach = self.reach(&state, log, isolation);
-                let time = match query {
-                    OffsetQuery::Latest => {
-                        let leader_epoch = state.machine.leader_epoch();
-                        let latest = FoundOffset { timestamp: -1, offset: reach.end_offset, leader_epoch };
-                        return reach.is_known.map(|()| latest);
-                    }
-                    OffsetQuery::Earliest => {
-                        let offset = log.log_start_offset();
-                        let leader_epoch = log.epoch_for_offset(offset).unwrap_or(-1);
-                        return Ok(FoundOffset { timestamp: -1, offset, leader_epoch });
-                    }
-                    OffsetQuery::MaxTimestamp => TimeQuery::Newest,
-                    OffsetQuery::AtOrAfter(timestamp) => TimeQuery::AtOrAfter(timestamp),
-                };
-                (log.timed_batch(time, from).map_err(|error| error.code())?, reach)
+            let state = self.lock();
+            self.check_reader(&state, current_leader_epoch, allow_follower)?;
+            let (log, tier) =
+                (state.log.as_deref().ok_or(ErrorCode::KafkaStorageError)?, state.tier.as_deref());
+            let reach = self.reach(&state, log, isolation);
+            let at = |offset: Option<i64>| {
+                let leader_epoch = offset.and_then(|offset| log.epoch_for_offset(offset)).unwrap_or(-1);
+                Ok(FoundOffset { timestamp: -1, offset: offset.unwrap_or(-1), leader_epoch })
             };
+            let time = match (query, tier) {
+                (OffsetQuery::Latest, _) => {
+                    let leader_epoch = state.machine.leader_epoch();
+                    let latest = FoundOffset { timestamp: -1, offset: reach.end_offset, leader_epoch };
+                    return reach.is_known.map(|()| latest);
+                }
+                (OffsetQuery::Earliest, Some(tier)) => return tier.earliest(log),
+                (OffsetQuery::Earliest | OffsetQuery::EarliestLocal, _) => {
+                    return at(Some(log.log_start_offset()));
+                }
+                (OffsetQuery::LatestTiered, _) => return at(tier.and_then(ReplicaTier::latest_tiered)),
+                (OffsetQuery::EarliestPendingUpload, _) => {
+                    return at(tier.and_then(ReplicaTier::earliest_pending));
+                }
+                (OffsetQuery::MaxTimestamp, _) => TimeQuery::Newest,
+                (OffsetQuery::AtOrAfter(timestamp), _) => TimeQuery::AtOrAfter(timestamp),
+            };
+            if let (TimeQuery::AtOrAfter(timestamp), Some(tier)) = (time, tier)
+                && let Some(place) = tier.place_of_time(self, log, timestamp, from)?
+            {
+                drop(state);
+                match self.search_tiered(place, timestamp)? {
+                    Searched::Here(found) if found.offset < reach.end_offset => return Ok(found),
+                    Searched::Here(_) => return reach.is_known.map(|()| FoundOffset::NONE),
+                    Searched::NotBefore(offset) => from = offset,
+                }
+                continue;
+            }
+            let timed = log.timed_batch(time, from).map_err(|error| error.code())?;
+            drop(state);
             let batch = match timed {
                 Timed::Batch(batch) => batch,
                 Timed::NothingBefore(offset) => {
@@ -505,7 +560,7 @@ impl Partition {
         let state = self.lock();
         let log = state.log.as_deref();
         PartitionView {
-            log_start_offset: log.map_or(-1, ottla_log::Log::log_start_offset),
+            log_start_offset: log.map_or(-1, |log| log_start(log, state.tier.as_deref())),
             log_end_offset: log.map_or(-1, ottla_log::Log::end_offset),
             high_watermark: state.machine.high_watermark(),
             size_bytes: log.map_or(0, ottla_log::Log::size_bytes),

@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_log::LogConfig;
-use ottla_metadata::config::{self, SchemaValidation, TopicConfig};
+use ottla_metadata::config::{self, SchemaValidation, TierLimits, TopicConfig};
 use ottla_metadata::image::MetadataImage;
 use ottla_replica::MachineOptions;
+use ottla_tier::{Limits, TierRules};
 use ottla_wire::compression::Codec;
 use ottla_wire::records::TimestampType;
 use ottla_wire::records::inspect::Inspector;
@@ -21,6 +22,7 @@ use super::options::ReplicaOptions;
 use super::throttles::ThrottledReplicas;
 
 const PRODUCER_ID_EXPIRATION: &str = "producer.id.expiration.ms";
+const NEW_REPLICAS_SKIP_STORE: &str = "follower.fetch.last.tiered.offset.enable";
 const EXPANSION_MAX: &str = "ottla.records.expansion.max";
 
 /// It takes a few milliseconds at most to check a batch that has this size after decompression, and no more records or headers than
@@ -41,6 +43,7 @@ pub struct Rules {
     produce: ProduceRules,
     schemas: Option<SchemaValidation>,
     log: Arc<LogConfig>,
+    tier: Option<TierRules>,
     throttled_leaders: ThrottledReplicas,
     throttled_followers: ThrottledReplicas,
 }
@@ -99,9 +102,10 @@ fn log_config(topic: &TopicConfig, producer_id_expiration_ms: i64) -> LogConfig 
         index_interval_bytes: positive(topic.index_interval_bytes).min(INDEX_INTERVAL_BYTES_MAX),
         retention_ms: topic.retention_ms,
         retention_bytes: topic.retention_bytes,
-        deletes: topic.cleanup_policy.delete,
+        // With tiered storage, the partition moves the start of the log, and the log only deletes what is before it.
+        deletes: topic.cleanup_policy.delete && topic.tier.is_none(),
         file_delete_delay_ms: topic.file_delete_delay_ms,
-        compacts: topic.cleanup_policy.compact,
+        compacts: topic.cleanup_policy.compact && topic.tier.is_none(),
         min_cleanable_dirty_ratio: topic.min_cleanable_dirty_ratio,
         min_compaction_lag_ms: topic.min_compaction_lag_ms,
         max_compaction_lag_ms: topic.max_compaction_lag_ms,
@@ -109,7 +113,20 @@ fn log_config(topic: &TopicConfig, producer_id_expiration_ms: i64) -> LogConfig 
         flush_messages: topic.flush_messages,
         flush_ms: topic.flush_ms,
         producer_id_expiration_ms,
+        is_tiered: topic.tier.is_some(),
     }
+}
+
+fn tier_rules(topic: &TopicConfig, new_replicas_skip_store: bool) -> Option<TierRules> {
+    let tier = topic.tier?;
+    let both = |of: fn(TierLimits) -> i64| Limits { ms: of(tier.ms), bytes: of(tier.bytes) };
+    Some(TierRules {
+        generation: tier.generation,
+        retention: if topic.cleanup_policy.delete { both(|limits| limits.retention) } else { Limits::NONE },
+        local_retention: both(|limits| limits.local_retention),
+        copy_lag: (!tier.is_copy_disabled).then(|| both(|limits| limits.copy_lag)),
+        new_replicas_skip_store,
+    })
 }
 
 /// A reader goes over so many bytes of batches at most until it finds its own, and others wait for it meanwhile.
@@ -140,7 +157,9 @@ impl Rules {
         let producer_id_expiration_ms = expiration
             .and_then(|text| text.trim().parse().ok())
             .unwrap_or_else(|| config::get_i64(properties, PRODUCER_ID_EXPIRATION));
+        let skips = config::broker_value(image, properties, Some(broker_id), NEW_REPLICAS_SKIP_STORE);
         Self {
+            tier: tier_rules(&topic, skips.is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))),
             throttled_leaders,
             throttled_followers,
             schemas,
@@ -177,6 +196,11 @@ impl Rules {
     /// For the log.
     pub fn log_config(&self) -> Arc<LogConfig> {
         Arc::clone(&self.log)
+    }
+
+    /// The settings for tiered storage; `None` if the topic does not use it.
+    pub fn tier(&self) -> Option<TierRules> {
+        self.tier
     }
 
     /// Whether `cleanup.policy` contains `compact`.

@@ -13,6 +13,7 @@ use ottla_wire::records::{BatchHeader, EndTransaction, Marker, end_transaction_m
 
 use super::appends::{AppendMode, AppendedRecords, ProduceRefusal};
 use super::partition::{Partition, State};
+use super::tier::replica::log_start;
 
 /// Where the attributes of a batch have the bit that says that it is part of a transaction.
 const ATTRIBUTES_LOW_BYTE: usize = 22;
@@ -219,7 +220,7 @@ impl Partition {
             base_offset: last_offset,
             last_offset,
             log_append_time_ms: -1,
-            log_start_offset: log.log_start_offset(),
+            log_start_offset: log_start(log, state.tier.as_deref()),
             leader_epoch,
             written_bytes: 0,
             plain_bytes: 0,

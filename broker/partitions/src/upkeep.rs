@@ -13,6 +13,7 @@ use ottla_replica::Input;
 use super::manager::ReplicaManager;
 use super::partition::{Partition, State};
 use super::shared::{LogDir, PartitionId};
+use super::tier::replica::log_start;
 use super::waiter::Wakes;
 
 /// A partition's offsets as checkpoints hold them.
@@ -106,6 +107,7 @@ impl Partition {
         now_ms: i64,
         sync: impl FnOnce(&mut DeletionTicket) -> Result<(), LogError>,
     ) -> Vec<PathBuf> {
+        self.locked(|state, wakes| self.apply_tier_retention(state, now_ms, wakes));
         let mut wakes = Wakes::default();
         let mut state = self.lock();
         let log_dir = Arc::clone(&state.log_dir);
@@ -126,7 +128,7 @@ impl Partition {
         }
         let removed = match deleted {
             Ok(files) => {
-                let log_start = state.log.as_ref().map_or(0, |log| log.log_start_offset());
+                let log_start = state.log.as_ref().map_or(0, |log| log_start(log, state.tier.as_deref()));
                 self.step(&mut state, Input::LogStartMoved { log_start }, &mut wakes);
                 files
             }

@@ -160,6 +160,12 @@ bodies! {
         body: Bytes,
     }
 
+    /// A follower asks what its leader has in tiered storage. The response is `ottla_tier::exchange::Answers`, as bytes.
+    ReadTierIndexes = 31_003 {
+        /// `ottla_tier::exchange::Questions`.
+        questions: Bytes,
+    }
+
     /// The response to [`ChangeSchemas`].
     SchemasChanged {
         /// An error code of the registry, or 0.

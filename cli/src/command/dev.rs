@@ -51,6 +51,9 @@ pub(crate) struct Dev {
     /// REST API port of the first node; 0 picks free ports [default: 8082 if it is free, or 0 with --kafka-port 0]
     #[arg(long)]
     rest_port: Option<u16>,
+    /// Turn on tiered storage, with the folder "tier" in the data directory as the store
+    #[arg(long)]
+    tier: bool,
     /// Property to set on every node
     #[arg(long, value_name = "NAME=VALUE", value_parser = name_value)]
     set: Vec<(String, String)>,
@@ -179,6 +182,18 @@ impl Dev {
                 data.join(format!("node-{id}")).display(),
                 data.join("cluster-secret").display(),
             );
+            if self.tier {
+                let store = data.join("tier");
+                std::fs::create_dir_all(&store)
+                    .with_context(|| format!("cannot create {}", store.display()))?;
+                // Somebody is watching, and should not have to wait for minutes.
+                writeln!(
+                    text,
+                    "remote.log.storage.system.enable=true\nottla.tier.url=file://{}\n\
+                     remote.log.manager.task.interval.ms=1000\nlog.retention.check.interval.ms=1000",
+                    store.display()
+                )?;
+            }
             for (api, port) in clients {
                 writeln!(text, "{}=127.0.0.1:{port}", api.property())?;
             }

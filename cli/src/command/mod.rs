@@ -23,6 +23,7 @@ pub(crate) mod quorum;
 pub(crate) mod quota;
 pub(crate) mod schema;
 pub(crate) mod server;
+pub(crate) mod tier;
 pub(crate) mod token;
 pub(crate) mod topic;
 pub(crate) mod transaction;
@@ -70,6 +71,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Quorum(quorum) => with_session(&global, async |session| quorum.run(&session).await),
         Command::Broker(broker) => with_session(&global, async |session| broker.run(&session).await),
         Command::Partition(partition) => with_session(&global, async |session| partition.run(&session).await),
+        Command::Tier(tier) => with_session(&global, async |session| tier.run(&session).await),
         Command::Feature(feature) => with_session(&global, async |session| feature.run(&session).await),
         Command::Config(config::Config::Check(check)) => check.run(output),
         Command::Config(config::Config::Reference(reference)) => reference.run(output),

@@ -14,11 +14,12 @@ mod tests;
 mod trust;
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_metadata::config::{get_list, get_string};
 use ottla_security::SecurityProtocol;
+use ottla_tier_store::TierOptions;
 
 pub(crate) use self::address::{Address, HttpAddress, Listener, is_local};
 pub(crate) use self::client_ports::ClientListener;
@@ -93,23 +94,6 @@ const METADATA_DIRECTORY: &str = "__cluster_metadata";
 /// The authorizer that is there goes by the name of Kafka's.
 const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
-/// A property, whether a value of it wants something, and what to do instead.
-type NotThereYet = (&'static str, fn(&str) -> bool, &'static str);
-
-/// What would be taken and not done. A node that looks protected and is not would be worse than none.
-const NOT_THERE_YET: [NotThereYet; 2] = [
-    (
-        "authorizer.class.name",
-        |value| !value.is_empty() && value != AUTHORIZER,
-        "custom authorizers are not supported: use org.apache.kafka.metadata.authorizer.StandardAuthorizer",
-    ),
-    (
-        "remote.log.storage.system.enable",
-        |value| value == "true",
-        "tiered storage is not supported yet: remove it",
-    ),
-];
-
 impl NodeConfig {
     /// What a listener speaks.
     pub(crate) fn protocol(&self, listener: &str) -> SecurityProtocol {
@@ -137,10 +121,10 @@ impl NodeConfig {
 
     /// The node, if enough is right to speak of one. Whatever is wrong is in the findings.
     fn derive(settings: &Settings, findings: &mut Findings) -> Option<Self> {
-        for (name, is_wanted, message) in NOT_THERE_YET {
-            if settings.get(name).is_some_and(is_wanted) {
-                findings.problem(settings, name, message);
-            }
+        // A node that looks protected and is not would be worse than none.
+        if settings.get("authorizer.class.name").is_some_and(|name| !name.is_empty() && name != AUTHORIZER) {
+            let message = format!("custom authorizers are not supported: use {AUTHORIZER}");
+            findings.problem(settings, "authorizer.class.name", message);
         }
         let roles = roles(settings, findings);
         let node_id = node_id(settings, findings);
@@ -156,6 +140,12 @@ impl NodeConfig {
         trust::check_rules(settings, findings);
         trust::check_listeners(settings, &network, has_https, findings);
         let properties = settings.values();
+        // Controllers only need to know that topics may use it.
+        if roles.broker
+            && let Err(error) = TierOptions::of(&properties, Path::new(""))
+        {
+            findings.problem(settings, error.property, error.message);
+        }
         let log_format = if get_string(&properties, "ottla.log.format") == "json" {
             LogFormat::Json
         } else {

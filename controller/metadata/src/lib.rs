@@ -11,6 +11,7 @@
 //! | `returning` | chooses a leader when all complete replicas have been down |
 //! | [`acl`], [`credentials`], [`quotas`] | access rights, passwords and tokens, limits for clients |
 //! | [`internal_topics`] | the topics that the cluster itself writes to |
+//! | [`tier`] | which folders of tiered storage topics use, and which are to be deleted |
 //! | [`features`] | the features that this version supports, and their levels |
 //! | [`leases`] | which brokers are alive; only the active controller knows this, and it is not stored |
 //! | [`kafka`] | reads the metadata log of Apache Kafka, to take a cluster over |
@@ -38,6 +39,7 @@ pub mod quotas;
 pub mod refused;
 mod returning;
 pub mod snapshot;
+pub mod tier;
 pub mod topic_name;
 
 pub use apply_access::COMPLETED_COMMANDS_MAX;

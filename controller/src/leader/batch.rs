@@ -162,6 +162,7 @@ fn must_not_repeat(command: &proto::command::Command) -> bool {
         | Command::CreateAcls(_)
         | Command::AssignReplicasToDirectories(_)
         | Command::ReportLogs(_)
+        | Command::ReportDeletedFolders(_)
         | Command::RegisterController(_) => false,
     }
 }

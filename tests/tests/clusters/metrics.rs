@@ -64,7 +64,10 @@ fn alerts_and_dashboards_name_metrics_that_there_are() {
     let page = "# TYPE ottla_a counter\n# TYPE ottla_b gauge\nottla_b{x=\"y\"} 1\n# TYPE ottla_c histogram\n";
     let wanted = "rate(ottla_a_total[5m]) / ottla_b{} + ottla_c_bucket + ottla_a + process_x";
     assert_eq!(missing(page, wanted).into_iter().collect::<Vec<_>>(), ["ottla_a", "process_x"]);
-    let cluster = Cluster::start(1, &[]).unwrap();
+    let store = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", store.path().display());
+    let cluster =
+        Cluster::start(1, &[("remote.log.storage.system.enable", "true"), ("ottla.tier.url", &url)]).unwrap();
     let page = page_of(cluster.nodes[0].http_port);
     let deploy = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy");
     let dashboards = std::fs::read_dir(deploy.join("grafana/dashboards")).unwrap();

@@ -67,6 +67,7 @@ pub(super) fn deed(command: &Command) -> (&'static str, String) {
         | Command::AllocateProducerIds(_)
         | Command::AssignReplicasToDirectories(_)
         | Command::ReportLogs(_)
+        | Command::ReportDeletedFolders(_)
         | Command::RegisterController(_) => ("metadata changed", String::new()),
     }
 }

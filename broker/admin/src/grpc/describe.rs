@@ -174,6 +174,12 @@ impl AdminService {
                 end_offset: view.log_end_offset,
                 high_watermark: view.high_watermark,
                 size_bytes: i64::try_from(view.size_bytes).unwrap_or(i64::MAX),
+                tier: partition.tier_view().map(|tier| proto::TierState {
+                    local_start_offset: tier.local_start_offset,
+                    tiered_offset: tier.tiered_offset,
+                    tiered_bytes: tier.tiered_bytes,
+                    lag_bytes: tier.lag_bytes,
+                }),
                 log_directory: view.log_dir.path().display().to_string(),
             });
         }

@@ -11,6 +11,7 @@ mod partitions;
 mod plane_tests;
 mod quorum;
 mod registry;
+mod tier;
 mod tokens;
 mod topics;
 mod turns;
@@ -436,6 +437,15 @@ impl Admin for AdminService {
         self.check_describe(&request)?;
         let samples = self.traffic.samples();
         Ok(Response::new(proto::DescribeTrafficReply { node_id: self.node_id, samples }))
+    }
+
+    async fn check_tier(
+        &self,
+        request: Request<proto::PartitionRef>,
+    ) -> Result<Response<proto::CheckTierReply>, Status> {
+        // It changes nothing, but the store charges for requests.
+        permit(self.access(&request)?.cluster(Operation::Alter))?;
+        self.compare_with_store(request.into_inner()).await.map(Response::new)
     }
 
     async fn list_acls(

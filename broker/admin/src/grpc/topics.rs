@@ -209,6 +209,7 @@ fn describe(topic: &TopicImage, configs: BTreeMap<String, String>, offsets: &Off
                 removing_replicas: ids(&partition.removing_replicas),
                 start_offset: known.map(|known| known.start_offset),
                 end_offset: known.map(|known| known.end_offset),
+                tier: known.and_then(|known| known.tier),
                 high_watermark: known.map(|known| known.high_watermark),
                 size_bytes: known.map(|known| known.size_bytes),
             }

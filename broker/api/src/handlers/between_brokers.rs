@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use ottla_wire::api::ApiKey;
 use ottla_wire::between_brokers::{
-    Body, BrokerRequest, ChangeSchemas, ReadSchemas, Relay, SchemasChanged, VERSION, response_frame,
+    Body, BrokerRequest, ChangeSchemas, ReadSchemas, ReadTierIndexes, Relay, SchemasChanged, VERSION,
+    response_frame,
 };
 use ottla_wire::decode::Decoder;
 use ottla_wire::header::RequestHeader;
@@ -46,7 +47,10 @@ pub(super) fn handle(
 ) -> Option<Answer> {
     let context = &dispatcher.context;
     let is_known = header.api_version == VERSION
-        && matches!(header.api_key, Relay::KEY | ReadSchemas::KEY | ChangeSchemas::KEY);
+        && matches!(
+            header.api_key,
+            Relay::KEY | ReadSchemas::KEY | ChangeSchemas::KEY | ReadTierIndexes::KEY
+        );
     if !is_known || client.is_signing_in || *client.listener != *context.options.inter_broker_listener {
         return None;
     }
@@ -61,6 +65,20 @@ pub(super) fn handle(
             correlation_id,
             &context.schemas.read(&ReadSchemas::read(decoder).ok()?),
         ))),
+        ReadTierIndexes::KEY => {
+            let (replicas, request) = (Arc::clone(&context.replicas), ReadTierIndexes::read(decoder).ok()?);
+            Some(Answer::Exclusive(Box::pin(async move {
+                let answers =
+                    tokio::task::spawn_blocking(move || replicas.answer_tier_questions(request.questions));
+                match answers.await {
+                    Ok(Some(answers)) => respond(correlation_id, &answers),
+                    _ => Response {
+                        close: Some("cannot read a ReadTierIndexes request".to_owned()),
+                        ..Response::default()
+                    },
+                }
+            })))
+        }
         _ => {
             let ChangeSchemas { sender, method, target, body } = ChangeSchemas::read(decoder).ok()?;
             let (context, identity) = (Arc::clone(context), Identity::of(&sender)?);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_link::log_limit::LogLimit;
-use ottla_partitions::{FoundOffset, Isolation, OffsetQuery};
+use ottla_partitions::{Isolation, OffsetQuery};
 use ottla_security::turns::Asker;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::list_offsets_request::{Partition as AskedPartition, Topic as Asked};
@@ -21,12 +21,14 @@ use crate::context::BrokerContext;
 /// After so much time, a client's search lets those of others go on.
 const TURN_MAX: Duration = Duration::from_millis(100);
 
+/// A search that waits for tiered storage looks again after this time, and then twice as long each time, up to the maximum.
+const DOWNLOAD_CHECK_MIN: Duration = Duration::from_millis(5);
+const DOWNLOAD_CHECK_MAX: Duration = Duration::from_millis(200);
+
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
-/// The first offset on local disks: everything is local.
 const EARLIEST_LOCAL: i64 = -4;
-/// The last offset in, or on its way to, remote storage: there is none.
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
@@ -56,35 +58,85 @@ pub(super) fn handle(
     if !request.topics.iter().flat_map(|topic| &topic.partitions).any(|asked| searches(asked.timestamp)) {
         return call.ready(&answer(&asking, &request, &mut || {}));
     }
-    let (context, asker, request) = (Arc::clone(&dispatcher.context), Asker::from(&call), Arc::new(request));
+    let (asking, asker) = (Arc::new(asking), Asker::from(&call));
+    let patience_ms = asking.context.replicas.current_number("remote.list.offsets.request.timeout.ms");
+    let own_ms = u64::try_from(request.timeout_ms).ok().filter(|own_ms| *own_ms > 0);
+    let patience = Duration::from_millis(own_ms.map_or(patience_ms, |own_ms| own_ms.min(patience_ms)));
     call.waiting(async move {
-        // To find a time, the broker may have to decompress a whole batch, and 50 bytes can ask for that. So this runs on a thread that
-        // serves no clients, and clients take turns.
-        let first = context.searches.first_in_queue(&asker).await;
-        let mut turn = context.searches.next().await.ok();
-        let asked = Arc::clone(&request);
-        let answered = tokio::task::spawn_blocking(move || {
-            // The turn lasts as long as the search, even if the client has gone.
-            let _first = first;
-            let (runtime, mut began) = (Handle::current(), Instant::now());
-            // A request can ask for thousands of searches: others come in between.
-            let mut let_others_search = || {
-                if began.elapsed() >= TURN_MAX {
-                    drop(turn.take());
-                    turn = runtime.block_on(context.searches.next()).ok();
-                    began = Instant::now();
-                }
+        let (began, request) = (Instant::now(), Arc::new(request));
+        let mut response = search(&asking, &asker, Arc::clone(&request)).await;
+        // Nobody holds a turn while records are downloaded from tiered storage.
+        let mut pause = DOWNLOAD_CHECK_MIN;
+        let mut waiting = still_downloading(&request, &response);
+        while let Some(rest) = waiting {
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(DOWNLOAD_CHECK_MAX);
+            let later = if began.elapsed() < patience {
+                search(&asking, &asker, Arc::clone(&rest)).await
+            } else {
+                refuse_all(&rest, ErrorCode::RequestTimedOut)
             };
-            answer(&asking, &asked, &mut let_others_search)
-        });
-        answered.await.unwrap_or_else(|error| {
-            static FAILED: LogLimit = LogLimit::of_events();
-            if let Some(left_out) = FAILED.line(&()) {
-                tracing::error!(%error, left_out, "cannot search for offsets by timestamp");
+            waiting = still_downloading(&rest, &later);
+            let open = response.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+            let later = later.topics.into_iter().flat_map(|topic| topic.partitions);
+            for (open, later) in open.filter(|answer| is_downloading(answer)).zip(later) {
+                *open = later;
             }
-            refuse_all(&request, ErrorCode::UnknownServerError)
-        })
+        }
+        response
     })
+}
+
+/// To find a time, the broker may have to decompress a whole batch, and 50 bytes can ask for that. So this runs on a thread that serves no
+/// clients, and clients take turns.
+async fn search(
+    asking: &Arc<Asking>,
+    asker: &Asker,
+    request: Arc<ListOffsetsRequest>,
+) -> ListOffsetsResponse {
+    let (asking, asked) = (Arc::clone(asking), Arc::clone(&request));
+    let first = asking.context.searches.first_in_queue(asker).await;
+    let mut turn = asking.context.searches.next().await.ok();
+    let answered = tokio::task::spawn_blocking(move || {
+        // The turn lasts as long as the search, even if the client has gone.
+        let _first = first;
+        let (runtime, mut began) = (Handle::current(), Instant::now());
+        // A request can ask for thousands of searches: others come in between.
+        let mut let_others_search = || {
+            if began.elapsed() >= TURN_MAX {
+                drop(turn.take());
+                turn = runtime.block_on(asking.context.searches.next()).ok();
+                began = Instant::now();
+            }
+        };
+        answer(&asking, &asked, &mut let_others_search)
+    });
+    answered.await.unwrap_or_else(|error| {
+        static FAILED: LogLimit = LogLimit::of_events();
+        if let Some(left_out) = FAILED.line(&()) {
+            tracing::error!(%error, left_out, "cannot search for offsets by timestamp");
+        }
+        refuse_all(&request, ErrorCode::UnknownServerError)
+    })
+}
+
+fn is_downloading(answer: &Partition) -> bool {
+    answer.error_code == ErrorCode::ReplicaNotAvailable.code()
+}
+
+/// The part of a request whose searches wait for tiered storage.
+fn still_downloading(
+    request: &ListOffsetsRequest,
+    response: &ListOffsetsResponse,
+) -> Option<Arc<ListOffsetsRequest>> {
+    let open = request.topics.iter().zip(&response.topics).filter_map(|(topic, answers)| {
+        let open =
+            topic.partitions.iter().zip(&answers.partitions).filter(|(_, answer)| is_downloading(answer));
+        let partitions: Vec<_> = open.map(|(asked, _)| asked.clone()).collect();
+        (!partitions.is_empty()).then(|| Asked { name: topic.name.clone(), partitions })
+    });
+    let topics: Vec<_> = open.collect();
+    (!topics.is_empty()).then(|| Arc::new(ListOffsetsRequest { topics, ..Default::default() }))
 }
 
 fn refused(asked: &AskedPartition, error: ErrorCode) -> Partition {
@@ -153,17 +205,11 @@ fn list(asking: &Asking, repeated: Option<&HashSet<i32>>, topic: &Asked, between
                     .map_err(|code| *code)
                     .and_then(|topic| topic.partition(asked.partition_index))
                     .and_then(|partition| {
-                        let list = |query| {
-                            if *is_debugging {
-                                partition.list_replica_offset(query, asked.current_leader_epoch)
-                            } else {
-                                partition.list_offset(query, isolation, asked.current_leader_epoch)
-                            }
-                        };
-                        match query(asked.timestamp, version)? {
-                            Some(query) => list(query),
-                            // Of nothing, too, the leader tells.
-                            None => list(OffsetQuery::Earliest).map(|_| FoundOffset::NONE),
+                        let query = query(asked.timestamp, version)?;
+                        if *is_debugging {
+                            partition.list_replica_offset(query, asked.current_leader_epoch)
+                        } else {
+                            partition.list_offset(query, isolation, asked.current_leader_epoch)
                         }
                     })
                     .map_err(|code| told(code, version))
@@ -191,8 +237,8 @@ fn told(code: ErrorCode, version: i16) -> ErrorCode {
     }
 }
 
-/// What a time stamp asks for; `None`: something of which there is none.
-fn query(timestamp: i64, version: i16) -> Result<Option<OffsetQuery>, ErrorCode> {
+/// What a timestamp asks for.
+fn query(timestamp: i64, version: i16) -> Result<OffsetQuery, ErrorCode> {
     let since = match timestamp {
         MAX_TIMESTAMP => 7,
         EARLIEST_LOCAL => 8,
@@ -203,14 +249,16 @@ fn query(timestamp: i64, version: i16) -> Result<Option<OffsetQuery>, ErrorCode>
     if version < since {
         return Err(ErrorCode::UnsupportedVersion);
     }
-    Ok(Some(match timestamp {
+    Ok(match timestamp {
         LATEST => OffsetQuery::Latest,
-        EARLIEST | EARLIEST_LOCAL => OffsetQuery::Earliest,
+        EARLIEST => OffsetQuery::Earliest,
+        EARLIEST_LOCAL => OffsetQuery::EarliestLocal,
         MAX_TIMESTAMP => OffsetQuery::MaxTimestamp,
-        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => return Ok(None),
+        LATEST_TIERED => OffsetQuery::LatestTiered,
+        EARLIEST_PENDING_UPLOAD => OffsetQuery::EarliestPendingUpload,
         time if time >= 0 => OffsetQuery::AtOrAfter(time),
         _ => return Err(ErrorCode::UnsupportedVersion),
-    }))
+    })
 }
 
 #[cfg(test)]
@@ -219,9 +267,9 @@ mod tests {
 
     #[test]
     fn what_is_asked_for_is_known_from_its_version_on() {
-        assert_eq!(query(LATEST, 1), Ok(Some(OffsetQuery::Latest)));
-        assert_eq!(query(EARLIEST_LOCAL, 8), Ok(Some(OffsetQuery::Earliest)));
-        assert_eq!(query(LATEST_TIERED, 9), Ok(None));
+        assert_eq!(query(LATEST, 1), Ok(OffsetQuery::Latest));
+        assert_eq!(query(EARLIEST_LOCAL, 8), Ok(OffsetQuery::EarliestLocal));
+        assert_eq!(query(LATEST_TIERED, 9), Ok(OffsetQuery::LatestTiered));
         for (timestamp, version) in
             [(MAX_TIMESTAMP, 6), (EARLIEST_LOCAL, 7), (LATEST_TIERED, 8), (-6, 10), (-7, 11)]
         {

@@ -15,6 +15,7 @@ mod process;
 mod replicas;
 mod requests;
 mod scrape;
+mod tier;
 mod topics;
 mod traffic;
 
@@ -179,6 +180,7 @@ impl Metrics {
     pub fn watch(&self, context: &Arc<BrokerContext>) {
         self.register(|registry| {
             registry.register_collector(Box::new(replicas::Replicas::new(Arc::clone(&context.replicas))));
+            registry.register_collector(Box::new(tier::Tier(Arc::clone(&context.replicas))));
             registry.register_collector(Box::new(node::Node(Arc::downgrade(context))));
         });
     }

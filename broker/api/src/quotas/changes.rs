@@ -69,6 +69,7 @@ pub fn of_command(command: &Command, image: &MetadataImage, default_partitions: 
         | Command::AlterScramCredentials(_)
         | Command::AssignReplicasToDirectories(_)
         | Command::ReportLogs(_)
+        | Command::ReportDeletedFolders(_)
         | Command::RegisterController(_)
         | Command::UnregisterController(_) => 0,
     }

@@ -474,6 +474,8 @@ fn partition_error(error: ErrorCode) -> ErrorCode {
         | ErrorCode::CoordinatorNotAvailable
         | ErrorCode::CoordinatorLoadInProgress
         | ErrorCode::OffsetNotAvailable
+        // The search for the first offset waits for tiered storage.
+        | ErrorCode::ReplicaNotAvailable
         | ErrorCode::NetworkException => ErrorCode::CoordinatorNotAvailable,
         ErrorCode::UnknownTopicOrPartition | ErrorCode::GroupIdNotFound => ErrorCode::UnknownTopicOrPartition,
         ErrorCode::FencedLeaderEpoch | ErrorCode::NotLeaderOrFollower => ErrorCode::NotLeaderOrFollower,

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_link::control_runtime::aside;
 use ottla_link::log_limit::LogLimit;
 use ottla_replica::follower::EpochEnd;
 use ottla_wire::encode::Records;
@@ -25,6 +26,7 @@ use crate::follow::{FetchPosition, FollowError};
 use crate::manager::ReplicaManager;
 use crate::partition::Partition;
 use crate::shared::{PartitionId, WorkQueue};
+use crate::tier;
 
 /// Version of Fetch that followers use: with topic ids, broker epochs, diverging epochs and log directories.
 pub(super) const FETCH_VERSION: i16 = 17;
@@ -91,6 +93,7 @@ impl Running {
             followed: HashMap::new(),
             session: FollowerSession::default(),
             unsynced: Vec::new(),
+            behind_store: Vec::new(),
             failures: 0,
         };
         let token = stop.clone();
@@ -123,6 +126,8 @@ struct Fetcher {
     session: FollowerSession,
     /// To be brought to the disk before they are fetched.
     unsynced: Vec<PartitionId>,
+    /// Their next records are only in tiered storage, so they have to start again.
+    behind_store: Vec<PartitionId>,
     /// Failures of the connection in a row.
     failures: u32,
 }
@@ -408,8 +413,35 @@ impl Fetcher {
         if !to_sync.is_empty() {
             self.sync(to_sync).await;
         }
+        if !self.behind_store.is_empty() {
+            self.start_behind_store().await;
+        }
         self.session.end_answer();
         Ok(())
+    }
+
+    /// Asks the leader where to start, and for its tier index. Partitions that get no answer fetch again after a pause.
+    async fn start_behind_store(&mut self) {
+        let mut asking = Vec::new();
+        for id in std::mem::take(&mut self.behind_store) {
+            let Some(Followed { partition, leader_epoch, .. }) = self.followed.get(&id) else { continue };
+            match partition.tier_question(true).filter(|(_, question)| question.leader_epoch == *leader_epoch)
+            {
+                Some((_, question)) => asking.push((Arc::clone(partition), question)),
+                None => self.pause(id),
+            }
+        }
+        let answers = tier::follower::ask(&self.manager, self.leader, &asking).await;
+        let mut answers = answers.map(Vec::into_iter).map_err(|error| error.to_string());
+        for (partition, question) in asking {
+            let position = match &mut answers {
+                Ok(answers) => {
+                    aside(|| partition.start_behind_store(&question, answers.next().unwrap_or_default()))
+                }
+                Err(why) => Err(FollowError::Refused(why.clone())),
+            };
+            self.went_on(partition.id(), position);
+        }
     }
 
     /// With `flush.messages=1`, flush to disk before the next fetch, because that tells the leader what this broker
@@ -487,6 +519,7 @@ impl Fetcher {
             ErrorCode::OffsetOutOfRange => {
                 followed.partition.start_over(epoch, answer.log_start_offset.max(0))
             }
+            ErrorCode::OffsetMovedToTieredStorage => return self.behind_store.push(id),
             error => {
                 tracing::debug!(
                     ?id,

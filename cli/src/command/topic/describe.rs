@@ -49,6 +49,19 @@ struct Partition {
     end_offset: Option<i64>,
     high_watermark: Option<i64>,
     size_bytes: Option<i64>,
+    /// Only for topics with tiered storage.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tier: Option<Tier>,
+}
+
+#[derive(Debug, Serialize)]
+struct Tier {
+    local_start_offset: i64,
+    /// The last offset in the store; -1: none.
+    tiered_offset: i64,
+    tiered_bytes: u64,
+    /// Of closed segments that are not in the store yet.
+    lag_bytes: u64,
 }
 
 impl Describe {
@@ -91,6 +104,14 @@ impl From<admin::Partition> for Partition {
             end_offset: partition.end_offset,
             high_watermark: partition.high_watermark,
             size_bytes: partition.size_bytes,
+            tier: partition.tier.map(
+                |admin::TierState { local_start_offset, tiered_offset, tiered_bytes, lag_bytes }| Tier {
+                    local_start_offset,
+                    tiered_offset,
+                    tiered_bytes,
+                    lag_bytes,
+                },
+            ),
         }
     }
 }
@@ -123,7 +144,27 @@ fn topic_text(topic: &Topic) -> String {
     };
     let headings =
         ["PARTITION", "LEADER", "EPOCH", "REPLICAS", "ISR", "ELR", "START", "END", "HIGH WATERMARK", "SIZE"];
-    head + &output::table(&headings, topic.partitions.iter().map(row))
+    head + &output::table(&headings, topic.partitions.iter().map(row)) + &tier_text(&topic.partitions)
+}
+
+fn tier_text(partitions: &[Partition]) -> String {
+    let size = |bytes: u64| output::bytes(i64::try_from(bytes).unwrap_or(i64::MAX));
+    let row = |partition: &Partition| {
+        let tier = partition.tier.as_ref()?;
+        Some(vec![
+            partition.partition.to_string(),
+            tier.local_start_offset.to_string(),
+            optional(Some(&tier.tiered_offset).filter(|offset| **offset >= 0)),
+            size(tier.tiered_bytes),
+            size(tier.lag_bytes),
+        ])
+    };
+    let rows: Vec<_> = partitions.iter().filter_map(row).collect();
+    if rows.is_empty() {
+        return String::new();
+    }
+    let headings = ["PARTITION", "LOCAL START", "LAST TIERED", "TIERED SIZE", "TO UPLOAD"];
+    format!("\n{}", output::table(&headings, rows.into_iter()))
 }
 
 #[cfg(test)]

@@ -107,7 +107,7 @@ pub(crate) fn refusal(result: &TopicResult, what: &str) -> Failure {
 }
 
 /// The topic is not there.
-fn no_such_topic(name: &str) -> Failure {
+pub(super) fn no_such_topic(name: &str) -> Failure {
     Failure::new(format!("topic \"{name}\" does not exist"))
         .hint("'ottla topic list' shows the existing topics")
 }

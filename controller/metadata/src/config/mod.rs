@@ -9,6 +9,7 @@ mod node;
 mod replaced;
 mod schema_validation;
 mod sources;
+mod tiering;
 mod topic_config;
 mod validate;
 mod without_effect;
@@ -30,7 +31,8 @@ pub use sources::{
     CLEANUP_ENABLE, ConfigSource, broker_value, cleans_up, group_value, min_insync_replicas, topic_value,
     unclean_leader_election_enable,
 };
-pub use topic_config::{CleanupPolicy, TopicConfig};
+pub use tiering::TierLimits;
+pub use topic_config::{CleanupPolicy, TopicConfig, TopicTier};
 pub use validate::{Rule, check_thread_count, validate, validate_group, validate_group_set, validate_topic};
 
 /// What a property belongs to.
@@ -54,7 +56,7 @@ impl ConfigKind {
             ResourceType::Broker => Some(Self::Broker),
             ResourceType::Group => Some(Self::Group),
             ResourceType::ClientMetrics => Some(Self::ClientMetrics),
-            ResourceType::Unspecified | ResourceType::Beginning => None,
+            ResourceType::Unspecified | ResourceType::Beginning | ResourceType::Tier => None,
         }
     }
 }

@@ -34,7 +34,7 @@ const SHUTDOWN: &str =
 const QUOTAS: &str = "set default quotas with 'ottla quota set' instead";
 const PROVIDERS: &str =
     "set values from other sources through environment variables (OTTLA_…); ${…} is not replaced";
-const REMOTE: &str = "Ottla cannot load Java classes, so there are no tiered storage plug-ins";
+const REMOTE: &str = "tiered storage is built in and needs no plug-in; set ottla.tier.url";
 const CLUSTER: &str = "this is a feature of the cluster; see 'ottla feature list'";
 
 const TOPOLOGIES: &str =

@@ -148,6 +148,7 @@ fn the_defaults_of_a_topic_are_kafkas() {
         max_compaction_lag_ms: i64::MAX,
         min_cleanable_dirty_ratio: 0.5,
         unclean_leader_election_enable: false,
+        tier: None,
     };
     assert_eq!(config, expected);
 }
@@ -336,7 +337,8 @@ fn a_brokers_value_is_dynamic_before_static() {
 
 #[test]
 fn compaction_lags_of_a_topic_fit_together() {
-    let check = |pairs: &[(&str, &str)]| validate_topic(&image(&[]), &Values::new(), &values(pairs));
+    let check =
+        |pairs: &[(&str, &str)]| validate_topic(&image(&[]), &Values::new(), &Values::new(), &values(pairs));
     assert!(check(&[("min.compaction.lag.ms", "5"), ("max.compaction.lag.ms", "5")]).is_ok());
     assert!(check(&[("min.compaction.lag.ms", "6"), ("max.compaction.lag.ms", "5")]).is_err());
     assert!(check(&[("remote.storage.enable", "true")]).is_err());

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use ottla_proto::metadata::ResourceType;
 
 use super::sources::{Layers, topic_fallback};
-use super::{ConfigKind, definition};
+use super::{ConfigKind, TierLimits, definition};
 use crate::image::MetadataImage;
 
 /// What happens to old records. Neither: they stay for ever.
@@ -75,6 +75,21 @@ pub struct TopicConfig {
     pub min_cleanable_dirty_ratio: f64,
     /// A replica outside the ISR can lead if no other replica is alive.
     pub unclean_leader_election_enable: bool,
+    /// `None`: the topic does not use tiered storage.
+    pub tier: Option<TopicTier>,
+}
+
+/// The settings of a topic that uses tiered storage.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TopicTier {
+    /// See [`crate::tier`].
+    pub generation: u32,
+    /// The limits by age.
+    pub ms: TierLimits,
+    /// The limits by size.
+    pub bytes: TierLimits,
+    /// `remote.log.copy.disable`.
+    pub is_copy_disabled: bool,
 }
 
 /// Reads a topic's properties one by one.
@@ -154,6 +169,12 @@ impl TopicConfig {
             min_compaction_lag_ms: reader.number("min.compaction.lag.ms"),
             max_compaction_lag_ms: reader.number("max.compaction.lag.ms"),
             min_cleanable_dirty_ratio: reader.number("min.cleanable.dirty.ratio"),
+            tier: crate::tier::current_generation(image, topic).map(|generation| TopicTier {
+                generation,
+                ms: TierLimits::read("ms", |name| reader.number(name)),
+                bytes: TierLimits::read("bytes", |name| reader.number(name)),
+                is_copy_disabled: reader.boolean("remote.log.copy.disable"),
+            }),
         }
     }
 }

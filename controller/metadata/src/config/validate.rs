@@ -424,15 +424,15 @@ pub fn validate_group_set(
 pub fn validate_topic(
     image: &MetadataImage,
     properties: &BTreeMap<String, String>,
+    old: &BTreeMap<String, String>,
     set: &BTreeMap<String, String>,
 ) -> Result<(), String> {
     let layers = Layers::new(image, properties, None);
-    let number = |name: &str| -> Option<i64> {
-        if let Some(value) = set.get(name) {
-            return value.parse().ok();
-        }
-        topic_fallback(layers, definition(ConfigKind::Topic, name)?)?.parse().ok()
+    let value = |name: &str| {
+        let default = || Some(topic_fallback(layers, definition(ConfigKind::Topic, name)?)?.into_owned());
+        set.get(name).cloned().or_else(default).unwrap_or_default()
     };
+    let number = |name: &str| value(name).parse::<i64>().ok();
     let (min, max) = (number("min.compaction.lag.ms"), number("max.compaction.lag.ms"));
     if let (Some(min), Some(max)) = (min, max)
         && min > max
@@ -441,10 +441,7 @@ pub fn validate_topic(
             "min.compaction.lag.ms ({min}) must not be greater than max.compaction.lag.ms ({max})"
         ));
     }
-    if set.get("remote.storage.enable").is_some_and(|value| value == "true") {
-        return Err("remote.storage.enable cannot be true: tiered storage is not supported".to_owned());
-    }
-    Ok(())
+    super::tiering::validate(properties, (old, set), value)
 }
 
 /// Numbers of threads that change while a broker runs, by half or double at a time.

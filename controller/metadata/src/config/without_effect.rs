@@ -10,20 +10,6 @@ const WITHOUT_EFFECT: &[(&[&str], &str)] = &[
     (&["num.replica.fetchers"], "one connection to each broker fetches all partitions that it leads"),
     (&["log.preallocate", "preallocate"], "segment files grow as records are written"),
     (
-        &[
-            "local.retention.bytes",
-            "local.retention.ms",
-            "log.local.retention.bytes",
-            "log.local.retention.ms",
-            "log.remote.copy.lag.bytes",
-            "log.remote.copy.lag.ms",
-            "remote.copy.lag.bytes",
-            "remote.copy.lag.ms",
-            "remote.storage.enable",
-        ],
-        "tiered storage is not supported",
-    ),
-    (
         &["add.partitions.to.txn.retry.backoff.max.ms", "add.partitions.to.txn.retry.backoff.ms"],
         "brokers do not need to retry, because coordinators and leaders wait until the previous transaction has ended",
     ),
@@ -161,22 +147,32 @@ const WITHOUT_EFFECT: &[(&[&str], &str)] = &[
         "expired producers are removed whenever retention is checked",
     ),
     (
+        &["remote.fetch.max.wait.ms"],
+        "a fetch waits for tiered storage as long as its client allows, and the download goes on after the response",
+    ),
+    (
+        &["remote.log.metadata.custom.metadata.max.bytes", "remote.log.index.file.cache."],
+        "each object in tiered storage has its own small index, and brokers keep those in memory",
+    ),
+    (
         &[
-            "follower.fetch.last.tiered.offset.enable",
-            "remote.fetch.max.wait.ms",
-            "remote.list.offsets.request.timeout.ms",
-            "remote.log.copy.disable",
-            "remote.log.delete.on.disable",
-            "remote.log.metadata.custom.metadata.max.bytes",
-            "remote.log.reader.max.pending.tasks",
-            "remote.log.reader.threads",
-            "remote.log.storage.system.enable",
-            "remote.log.index.file.cache.",
-            "remote.log.manager.",
-            "remote.log.metadata.manager.",
-            "remote.log.storage.manager.",
+            "remote.log.manager.expiration.thread.pool.size",
+            "remote.log.manager.follower.thread.pool.size",
+            "remote.log.manager.thread.pool.size",
         ],
-        "tiered storage is not supported",
+        "remote.log.manager.copier.thread.pool.size limits uploads and deletions together",
+    ),
+    (
+        &["remote.log.reader.max.pending.tasks"],
+        "reads of tiered storage wait for their turn and are not refused",
+    ),
+    (
+        &["remote.log.manager.copy.quota.window.", "remote.log.manager.fetch.quota.window."],
+        "the throttles of tiered storage use windows of a fixed length",
+    ),
+    (
+        &["remote.log.manager.task.retry."],
+        "while tiered storage is down, a broker tries one partition in each remote.log.manager.task.interval.ms",
     ),
     (
         &[

@@ -11,9 +11,9 @@ use ottla_wire::error_code::ErrorCode;
 
 use super::{Decision, Refusal, Situation, record, repeated};
 use crate::config::{self, ConfigDefinition, ConfigKind, ConfigType, UpdateMode};
-use crate::configs;
 use crate::election::PartitionChange;
 use crate::image::{BrokerId, LogIndex, MetadataImage, TopicImage};
+use crate::{configs, tier};
 
 /// Estimated memory for the settings of one resource, in bytes. A change that would need more is refused with POLICY_VIOLATION.
 const SETTINGS_OF_RESOURCE_BYTES_MAX: usize = 1024 * 1024;
@@ -169,7 +169,7 @@ fn check_resource(
         }
         ResourceType::Group => Ok((kind, ConfigKind::Group)),
         ResourceType::ClientMetrics => Ok((kind, ConfigKind::ClientMetrics)),
-        ResourceType::Unspecified | ResourceType::Beginning => Err(Refusal::new(
+        ResourceType::Unspecified | ResourceType::Beginning | ResourceType::Tier => Err(Refusal::new(
             ErrorCode::InvalidRequest,
             format!("resources of type {} have no settings", resource.resource_type),
         )),
@@ -201,7 +201,8 @@ fn alter(
         target.change(change, &mut new, used)?;
     }
     if kind == ConfigKind::Topic {
-        config::validate_topic(situation.image, situation.properties, &new)
+        config::validate_topic(situation.image, situation.properties, old, &new)
+            .and_then(|()| tier::check_topic(&resource.resource_name, &new))
             .map_err(|problem| Refusal::new(ErrorCode::InvalidConfig, problem))?;
     }
     if kind == ConfigKind::Group {
@@ -228,6 +229,9 @@ fn alter(
     if old.get(MIN_ISR) != new.get(MIN_ISR) {
         let affected = changed_minimum(situation, resource_type, &resource.resource_name, &records);
         records.extend(affected);
+    }
+    if let Some(topic) = topic.filter(|_| tier::is_enabled(old) && !tier::is_enabled(&new)) {
+        records.extend(tier::turned_off(situation.image, topic.id));
     }
     Ok(records)
 }

@@ -301,7 +301,9 @@ fn check_configs(
         let value = config::validate(ConfigKind::Topic, &config.name, value).map_err(refuse)?;
         configs.insert(config.name.clone(), value);
     }
-    config::validate_topic(situation.image, situation.properties, &configs).map_err(refuse)?;
+    config::validate_topic(situation.image, situation.properties, &BTreeMap::new(), &configs)
+        .map_err(refuse)?;
+    crate::tier::check_topic(&topic.name, &configs).map_err(refuse)?;
     Ok(configs)
 }
 

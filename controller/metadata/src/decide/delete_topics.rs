@@ -10,8 +10,8 @@ use ottla_wire::error_code::ErrorCode;
 use uuid::Uuid;
 
 use super::{Decision, Refusal, Situation, record};
-use crate::config;
 use crate::image::{TopicId, TopicImage};
+use crate::{config, tier};
 
 pub(super) fn decide(
     situation: Situation<'_>,
@@ -51,6 +51,7 @@ pub(super) fn decide(
                     new.push(record(Record::RemoveTopic(records::RemoveTopicRecord {
                         topic_id: topic_id.clone(),
                     })));
+                    new.extend(tier::topic_deleted(situation.image, topic));
                     proto::DeletedTopic { name: topic.name.to_string(), topic_id, ..Default::default() }
                 }
                 Err(refusal) => proto::DeletedTopic {

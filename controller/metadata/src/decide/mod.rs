@@ -33,6 +33,8 @@ mod tests_features;
 mod tests_reassign;
 #[cfg(test)]
 mod tests_returning;
+#[cfg(test)]
+mod tests_tier;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -186,5 +188,9 @@ pub fn decide(
             wrap(directories::assign(situation, command)?, Reply::AssignReplicasToDirectories)
         }
         Command::ReportLogs(command) => wrap(report_logs::decide(situation, command)?, Reply::ReportLogs),
+        Command::ReportDeletedFolders(command) => Decision {
+            records: crate::tier::folders_deleted(situation.image, &command.folders),
+            reply: Reply::ReportDeletedFolders(proto::ReportDeletedFoldersReply {}),
+        },
     })
 }

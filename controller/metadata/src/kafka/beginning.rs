@@ -52,7 +52,7 @@ impl KafkaMetadata {
                 ResourceType::Topic => topics.contains(resource.name.as_str()),
                 ResourceType::Broker => resource.name.is_empty() || resource.name == node_id.to_string(),
                 ResourceType::Group | ResourceType::ClientMetrics => true,
-                ResourceType::Unspecified | ResourceType::Beginning => false,
+                ResourceType::Unspecified | ResourceType::Beginning | ResourceType::Tier => false,
             };
             match ConfigKind::from_resource_type(kind).filter(|_| is_here) {
                 Some(kind) => settings(kind, resource, values, &mut taken),

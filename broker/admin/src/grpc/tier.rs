@@ -1,0 +1,47 @@
+//! Checks tiered storage.
+
+use ottla_partitions::tier::{self, CheckError};
+use ottla_proto::admin as proto;
+use ottla_tier::{Fault, Unreadable};
+use ottla_wire::error_code::ErrorCode;
+use tonic::{Code, Status};
+
+use super::{AdminService, status};
+
+/// Ranges that one reply names.
+const UNREADABLE_MAX: usize = 100;
+
+fn refusal(error: &CheckError) -> Status {
+    let (code, kafka_code, hint) = match error {
+        CheckError::NotHere => (Code::FailedPrecondition, ErrorCode::NotLeaderOrFollower, "try again"),
+        CheckError::Store(_) => (Code::Unavailable, ErrorCode::KafkaStorageError, "see the broker's log"),
+    };
+    status(code, kafka_code, &error.to_string(), hint)
+}
+
+impl AdminService {
+    pub(super) async fn compare_with_store(
+        &self,
+        asked: proto::PartitionRef,
+    ) -> Result<proto::CheckTierReply, Status> {
+        let partition =
+            self.replicas.get().and_then(|replicas| replicas.by_name(&asked.topic, asked.partition));
+        let partition = partition.ok_or_else(|| refusal(&CheckError::NotHere))?;
+        let (folder, checked) = tier::check(partition).await.map_err(|error| refusal(&error))?;
+        let describe = |&Unreadable { first_offset, end_offset, fault }: &Unreadable| {
+            let (object, reason) = match fault {
+                Fault::Missing(name) => (format!("{folder}/{name}"), "the object is missing"),
+                Fault::WrongSize(name) => (format!("{folder}/{name}"), "the object has the wrong size"),
+                Fault::NoObject => (String::new(), "no object is known"),
+            };
+            proto::UnreadableRecords { first_offset, end_offset, object, reason: reason.to_owned() }
+        };
+        Ok(proto::CheckTierReply {
+            objects: checked.objects as u64,
+            unused_objects: checked.unused_objects as u64,
+            unused_bytes: checked.unused_bytes,
+            unreadable_count: checked.unreadable.len() as u64,
+            unreadable: checked.unreadable.iter().take(UNREADABLE_MAX).map(describe).collect(),
+        })
+    }
+}

@@ -1,0 +1,41 @@
+//! Deletes the objects of topics that were deleted, or whose tiered storage was turned off. The metadata lists their folders until a
+//! broker reports that they are gone (`ottla_metadata::tier`).
+
+use ottla_link::ControllerClient;
+use ottla_metadata::tier::folders_to_delete;
+use ottla_proto::controller::ReportDeletedFolders;
+use ottla_tier_store::TierStore;
+
+use super::rounds;
+use crate::manager::ReplicaManager;
+
+/// Folders in one round.
+const FOLDERS_MAX: usize = 1_000;
+
+pub(super) async fn run(manager: &ReplicaManager, store: &TierStore, controller: &ControllerClient) {
+    let mut rounds = rounds(manager);
+    loop {
+        rounds.tick().await;
+        let image = manager.image();
+        // Any broker could do it, and two at the same time do no harm.
+        let first = image.brokers().find(|broker| broker.is_eligible());
+        if first.is_none_or(|broker| broker.id.0 != manager.shared().options.broker_id) {
+            continue;
+        }
+        let mut folders = Vec::new();
+        for folder in folders_to_delete(&image).take(FOLDERS_MAX) {
+            // The store logs why it fails.
+            if store.delete_prefix(folder).await.is_err() {
+                break;
+            }
+            tracing::info!(folder, "deleted the objects of a topic from tiered storage");
+            folders.push(folder.to_owned());
+        }
+        if !folders.is_empty()
+            && let Err(error) =
+                controller.submit(ReportDeletedFolders { folders }, ControllerClient::PATIENCE).await
+        {
+            tracing::debug!(%error, "cannot report deleted folders; deleting them again in the next round");
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! Tiered storage (KIP-405) for the replicas of this broker. `ottla-tier` decides, and `ottla-tier-store` moves the bytes.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `replica` | one replica's tier index: keeps it in step with the log, and applies retention |
+//! | `read` | reads and searches below the local start |
+//! | `leader` | uploads, deletes expired objects, and fills gaps of the index from the store |
+//! | `follower` | takes over the leader's index, and starts a new replica where the leader's disk starts |
+//! | `check` | compares the leader's index with the store when an administrator asks |
+//! | `folders` | deletes the objects of deleted topics |
+//!
+//! A partition has three offsets that matter here: log start ≤ local start ≤ end of the tiered records. The `Log` knows only the local
+//! start. The tier index has the log start.
+
+mod check;
+mod folders;
+pub(crate) mod follower;
+mod leader;
+pub(crate) mod read;
+pub(crate) mod replica;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_link::ControllerClient;
+use ottla_metadata::config;
+use ottla_tier::Folder;
+use ottla_tier_store::TierStore;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+pub use self::check::{CheckError, check};
+pub use self::replica::TierView;
+use crate::manager::ReplicaManager;
+use crate::shared::PartitionId;
+
+/// Starts the work with the store, on the store's own threads. Without a store it does nothing.
+pub fn start(
+    manager: &Arc<ReplicaManager>,
+    controller: ControllerClient,
+    tracker: &TaskTracker,
+    stop: &CancellationToken,
+) {
+    let Some(store) = manager.shared().options.tier.clone() else { return };
+    let (manager, stop, threads) = (Arc::clone(manager), stop.clone(), store.threads().clone());
+    let work = async move {
+        tokio::select! {
+            () = stop.cancelled() => {}
+            () = wake_readers(&manager, &store) => {}
+            () = leader::run(&manager, &store) => {}
+            () = follower::run(&manager, &store) => {}
+            () = folders::run(&manager, &store, &controller) => {}
+        }
+    };
+    tracker.spawn_on(work, &threads);
+}
+
+async fn wake_readers(manager: &ReplicaManager, store: &TierStore) {
+    loop {
+        for Folder { topic_id, partition: index, .. } in store.arrivals().await {
+            if let Some(partition) = manager.by_id(PartitionId { topic_id, index }) {
+                // The partition's lock can wait for a disk.
+                tokio::task::spawn_blocking(move || partition.wake_readers());
+            }
+        }
+    }
+}
+
+/// Ticks every `remote.log.manager.task.interval.ms`, and once at the start.
+fn rounds(manager: &ReplicaManager) -> tokio::time::Interval {
+    let period_ms = config::get_i64(&manager.properties, "remote.log.manager.task.interval.ms");
+    let mut timer = tokio::time::interval(Duration::from_millis(period_ms.unsigned_abs().max(1)));
+    timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    timer
+}
+
+/// Runs work that takes the locks of partitions or waits for a disk. `None`: it has panicked, or the broker stops.
+async fn on_disk<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    tokio::task::spawn_blocking(work).await.ok()
+}
+
+impl ReplicaManager {
+    /// A setting of this broker as it applies now.
+    pub fn current_number(&self, name: &str) -> u64 {
+        let in_file = || config::get_i64(&self.properties, name).unsigned_abs();
+        self.own_value(name, |text| text.parse().ok()).unwrap_or_else(in_file)
+    }
+
+    /// Gives the store the limits that can change while the broker runs.
+    pub(crate) fn apply_tier_limits(&self) {
+        let Some(store) = &self.shared.options.tier else { return };
+        let image = self.image();
+        let rate =
+            |name| crate::throttles::rate(&image, &self.properties, self.shared.options.broker_id, name);
+        store.copy_throttle.set_rate(rate("remote.log.manager.copy.max.bytes.per.second"));
+        store.fetch_throttle.set_rate(rate("remote.log.manager.fetch.max.bytes.per.second"));
+        store.set_downloads_max(
+            usize::try_from(self.current_number("remote.log.reader.threads")).unwrap_or(1),
+        );
+    }
+}

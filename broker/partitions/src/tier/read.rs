@@ -1,0 +1,143 @@
+//! Reads and searches below the local start. The partition's lock is only held to find the part, and nobody waits for the store (T7).
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use ottla_log::{Log, ReadSlice};
+use ottla_tier::{Folder, Part, Wanted};
+use ottla_tier_store::{Found, Lookup};
+use ottla_wire::error_code::ErrorCode;
+
+use super::replica::ReplicaTier;
+use crate::partition::{Partition, State};
+use crate::read::{FetchPartition, FetchResult, FoundOffset, Isolation};
+use crate::waiter::Wakes;
+
+/// Where in the store some offsets are.
+#[derive(Debug)]
+pub(crate) struct Place {
+    folder: Folder,
+    part: Part,
+    /// The part after it, unless its records are on disk.
+    next: Option<Part>,
+    /// The offsets of the part that the reader wants and may see.
+    offsets: Range<i64>,
+}
+
+impl ReplicaTier {
+    /// Whether a follower has to start again with the leader's tier index. `is_lost`: the leader cannot continue its log.
+    pub(crate) fn sends_follower_on(&self, log: &Log, fetch: &FetchPartition, is_lost: bool) -> bool {
+        let local_start = log.log_start_offset();
+        let is_empty = fetch.last_fetched_epoch < 0;
+        let skips =
+            is_empty && self.rules.new_replicas_skip_store && self.index.end_offset() > Some(fetch.offset);
+        skips || (self.index.log_start_offset() < local_start && (is_lost || fetch.offset < local_start))
+    }
+
+    /// Where to read some offsets. A gap in the index is an error: these records exist, and nobody may skip them.
+    pub(crate) fn place_of(
+        &self,
+        partition: &Partition,
+        log: &Log,
+        offsets: Range<i64>,
+    ) -> Result<Place, ErrorCode> {
+        let part = *self.index.part_with(offsets.start).ok_or(ErrorCode::KafkaStorageError)?;
+        let is_remote = part.end_offset < log.log_start_offset();
+        let next = self.index.part_with(part.end_offset).copied().filter(|_| is_remote);
+        let offsets = offsets.start..offsets.end.min(part.end_offset);
+        Ok(Place { folder: self.folder(partition), part, next, offsets })
+    }
+
+    /// Where to search for a time, from an offset on. `None`: on disk.
+    pub(crate) fn place_of_time(
+        &self,
+        partition: &Partition,
+        log: &Log,
+        timestamp: i64,
+        from: i64,
+    ) -> Result<Option<Place>, ErrorCode> {
+        let (mut from, local_start) = (from.max(self.index.log_start_offset()), log.log_start_offset());
+        for part in self.index.parts_from(from) {
+            if from >= local_start || part.first_offset > from || part.max_timestamp >= timestamp {
+                break;
+            }
+            from = part.end_offset;
+        }
+        (from < local_start).then(|| self.place_of(partition, log, from..local_start)).transpose()
+    }
+
+    /// The first offset of the whole log.
+    pub(crate) fn earliest(&self, log: &Log) -> Result<FoundOffset, ErrorCode> {
+        let offset = self.index.log_start_offset();
+        let of_part = || self.index.part_with(offset).map(|part| part.first_leader_epoch);
+        let leader_epoch = log.epoch_for_offset(offset).or_else(of_part).unwrap_or(-1);
+        let found = FoundOffset { timestamp: -1, offset, leader_epoch };
+        self.is_start_known.then_some(found).ok_or(ErrorCode::OffsetNotAvailable)
+    }
+
+    /// The last offset in the store.
+    pub(crate) fn latest_tiered(&self) -> Option<i64> {
+        self.index.end_offset().map(|end| end - 1)
+    }
+
+    /// The first offset that still has to be uploaded (KIP-1023).
+    pub(crate) fn earliest_pending(&self) -> Option<i64> {
+        self.is_start_known.then(|| self.index.end_offset().unwrap_or(self.index.log_start_offset()))
+    }
+}
+
+impl Partition {
+    /// Adds the records at a place to an answer, if they are in the cache. `Err`: the place has none, so go on at this offset.
+    pub(crate) fn read_tiered(
+        &self,
+        place: Place,
+        fetch: &FetchPartition,
+        mut result: FetchResult,
+    ) -> Result<FetchResult, i64> {
+        let unreadable = FetchResult::refused(ErrorCode::KafkaStorageError);
+        let Some(store) = &self.shared.options.tier else { return Ok(unreadable) };
+        let Place { folder, part, next, offsets } = place;
+        let wanted = Wanted {
+            offset: offsets.start,
+            until: offsets.end,
+            bytes_max: fetch.bytes_max,
+            at_least_one_batch: fetch.at_least_one_batch,
+        };
+        let wants_aborted = fetch.isolation == Isolation::ReadCommitted;
+        result.aborted = wants_aborted.then(Vec::new);
+        match store.read(folder, (part, next), wanted, wants_aborted) {
+            Lookup::Failed => return Ok(unreadable),
+            Lookup::Ready(Found::NotBefore(offset)) => return Err(offset),
+            Lookup::Ready(Found::Here(records)) if records.length > 0 => {
+                let ottla_tier_store::Records { file, position, length, next_offset_max, aborted } = records;
+                result.slice = Some(ReadSlice { file, position, length, next_offset_max });
+                result.aborted = aborted;
+                result.traffic = Some(Arc::clone(&self.traffic));
+            }
+            Lookup::Ready(Found::Here(_)) | Lookup::Pending => {}
+        }
+        Ok(result)
+    }
+
+    /// Searches a place for a time. `REPLICA_NOT_AVAILABLE`: the records are being downloaded, so ask again soon.
+    pub(crate) fn search_tiered(
+        &self,
+        place: Place,
+        timestamp: i64,
+    ) -> Result<Found<FoundOffset>, ErrorCode> {
+        let store = self.shared.options.tier.as_ref().ok_or(ErrorCode::KafkaStorageError)?;
+        match store.find_time(place.folder, place.part, timestamp, place.offsets) {
+            Lookup::Ready(Found::Here((timestamp, offset, leader_epoch))) => {
+                Ok(Found::Here(FoundOffset { timestamp, offset, leader_epoch }))
+            }
+            Lookup::Ready(Found::NotBefore(offset)) => Ok(Found::NotBefore(offset)),
+            Lookup::Pending => Err(ErrorCode::ReplicaNotAvailable),
+            Lookup::Failed => Err(ErrorCode::KafkaStorageError),
+        }
+    }
+
+    /// A download has ended: waiting fetches look again.
+    pub(super) fn wake_readers(&self) {
+        self.locked(|state: &mut State, wakes: &mut Wakes| Self::mark_all(state, wakes));
+    }
+}

@@ -1,0 +1,276 @@
+//! One replica's tier index: keeps it in step with the log, and applies retention. Everything here runs under the partition's lock.
+//!
+//! The index changes in memory first and is then written. If the disk is full, the next retention check writes it. Until then, no local
+//! record is deleted because of it (T3).
+
+use ottla_link::Clock;
+use ottla_link::log_limit::LogLimit;
+use ottla_log::{Log, LogError, TierFile};
+use ottla_replica::Input;
+use ottla_tier::{Folder, Span, TierIndex, TierRules};
+
+use crate::partition::{Partition, State};
+use crate::waiter::Wakes;
+
+/// What a replica of a tiered topic knows about the store.
+#[derive(Debug)]
+pub(crate) struct ReplicaTier {
+    pub(super) rules: TierRules,
+    pub(super) index: TierIndex,
+    /// False if neither file is there: tiered storage was turned on while this broker was down, or both are lost. Then the index claims
+    /// that the log starts at 0, so that nobody deletes anything, until the leader or the store tells more.
+    pub(super) is_start_known: bool,
+    is_unsaved: bool,
+    progress: Progress,
+}
+
+/// What has been done in one leader epoch.
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    leader_epoch: i32,
+    /// Follower: the leader has confirmed that this log is a beginning of its own.
+    pub(super) is_reconciled: bool,
+    /// Follower: it has the leader's parts up to this offset.
+    pub(super) adopted_offset: i64,
+    /// Leader: it has looked in the store for what its index lacks.
+    pub(super) is_surveyed: bool,
+    /// Leader: it has deleted the objects below this offset.
+    pub(super) deleted_offset: i64,
+}
+
+/// A replica of a tiered topic, for describe requests and metrics.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TierView {
+    /// The first offset on disk.
+    pub local_start_offset: i64,
+    /// The last offset in the store; -1 if there is none.
+    pub tiered_offset: i64,
+    /// Bytes of the log that are in the store.
+    pub tiered_bytes: u64,
+    /// Closed segments that are not in the store yet.
+    pub lag_segments: usize,
+    /// Their bytes.
+    pub lag_bytes: u64,
+}
+
+/// The first offset of the whole log, in the store or on disk.
+pub(crate) fn log_start(log: &Log, tier: Option<&ReplicaTier>) -> i64 {
+    tier.map_or_else(|| log.log_start_offset(), |tier| tier.index.log_start_offset())
+}
+
+pub(super) fn spans(log: &Log, now_ms: i64) -> Vec<Span> {
+    let spans = log.summaries(now_ms).map(|segment| Span {
+        first_offset: segment.base_offset,
+        end_offset: segment.end_offset,
+        bytes: segment.size_bytes,
+        newest_ms: segment.newest_ms,
+    });
+    spans.collect()
+}
+
+impl ReplicaTier {
+    fn new(rules: TierRules, index: TierIndex, is_start_known: bool) -> Box<Self> {
+        Box::new(Self { rules, index, is_start_known, is_unsaved: false, progress: Progress::default() })
+    }
+
+    /// Reads the index of a log that was just opened. `None`: the topic does not use tiered storage.
+    pub(crate) fn open(log: &mut Log, rules: Option<TierRules>) -> Option<Box<Self>> {
+        let rules = rules?;
+        let read = |file| {
+            let read = log.read_tier_file(file).map_err(|error| error.to_string()).and_then(|bytes| {
+                bytes
+                    .map(|bytes| TierIndex::from_bytes(&bytes))
+                    .transpose()
+                    .map_err(|error| error.to_string())
+            });
+            read.unwrap_or_else(|error| {
+                tracing::warn!(directory = %log.directory().display(), ?file, error, "cannot read a file of tiered storage");
+                None
+            })
+        };
+        let found = read(TierFile::Index).or_else(|| {
+            let start = read(TierFile::Start)?;
+            tracing::warn!(directory = %log.directory().display(), "the tier index is lost; getting it from the leader or the store");
+            Some(start)
+        });
+        let Some(index) = found.filter(|index| index.generation() == rules.generation) else {
+            return Some(Self::new(rules, TierIndex::new(rules.generation, 0), log.log_start_offset() == 0));
+        };
+        let mut tier = Self::new(rules, index, true);
+        // A power failure may have taken the end of the log, and the checkpoint may be older than the index.
+        let fitted = tier.truncate_to(log.end_offset(), log);
+        if let Err(error) =
+            fitted.and_then(|()| log.increment_log_start_offset(tier.index.log_start_offset()))
+        {
+            tracing::warn!(%error, "cannot fit the tier index to its log yet");
+        }
+        Some(tier)
+    }
+
+    pub(super) fn folder(&self, partition: &Partition) -> Folder {
+        Folder {
+            topic_id: partition.topic_id(),
+            generation: self.rules.generation,
+            partition: partition.index(),
+        }
+    }
+
+    /// What has been done in this leader epoch.
+    pub(super) fn progress(&mut self, leader_epoch: i32) -> &mut Progress {
+        if self.progress.leader_epoch != leader_epoch {
+            self.progress = Progress { leader_epoch, ..Progress::default() };
+        }
+        &mut self.progress
+    }
+
+    /// The leader has answered a fetch without asking for a truncation.
+    pub(crate) fn reconciled(&mut self, leader_epoch: i32) {
+        self.progress(leader_epoch).is_reconciled = true;
+        // The answer has the leader's log start.
+        self.is_unsaved |= !std::mem::replace(&mut self.is_start_known, true);
+    }
+
+    /// Writes the index into the directory of a log.
+    pub(crate) fn save(&mut self, log: &Log) -> Result<(), LogError> {
+        // A file would turn the guess into a fact.
+        if !self.is_start_known {
+            return Ok(());
+        }
+        self.is_unsaved = true;
+        let start = TierIndex::new(self.index.generation(), self.index.log_start_offset()).to_bytes();
+        let save_start = |()| match log.read_tier_file(TierFile::Start) {
+            Ok(Some(saved)) if saved == start => Ok(()),
+            _ => log.write_tier_file(TierFile::Start, &start),
+        };
+        match log.write_tier_file(TierFile::Index, &self.index.to_bytes()).and_then(save_start) {
+            Err(error) if error.is_passing() => Ok(()),
+            written => written.map(|()| self.is_unsaved = false),
+        }
+    }
+
+    /// Moves the start of the whole log forward.
+    pub(crate) fn start_at(&mut self, offset: i64, log: &mut Log) -> Result<(), LogError> {
+        if offset <= self.index.log_start_offset() {
+            return Ok(());
+        }
+        self.index.start_at(offset.min(log.end_offset()));
+        self.is_start_known = true;
+        self.save(log)?;
+        log.forget_epochs_before(self.index.log_start_offset())
+    }
+
+    /// Cuts the log, and the index with it. After an unclean election, the offset can be among the records in the store.
+    pub(crate) fn truncate_log(&mut self, log: &mut Log, offset: i64) -> Result<(), LogError> {
+        if offset > log.log_start_offset() {
+            log.truncate_to(offset)?;
+        } else {
+            let past = log.past_at(offset)?;
+            log.start_after(&past, offset)?;
+        }
+        self.truncate_to(log.end_offset(), log)
+    }
+
+    /// Forgets the parts from an offset on. Call this before other records get their offsets.
+    fn truncate_to(&mut self, offset: i64, log: &Log) -> Result<(), LogError> {
+        self.progress.adopted_offset = self.progress.adopted_offset.min(offset);
+        if self.index.end_offset().unwrap_or(0).max(self.index.log_start_offset()) <= offset {
+            return Ok(());
+        }
+        self.index.truncate_to(offset);
+        self.save(log)
+    }
+
+    /// Forgets all parts: the replica starts again, and its history may not be the leader's.
+    pub(crate) fn clear(&mut self, log_start_offset: i64, log: &Log) -> Result<(), LogError> {
+        self.index = TierIndex::new(self.rules.generation, log_start_offset);
+        (self.is_start_known, self.progress) = (true, Progress::default());
+        self.save(log)
+    }
+}
+
+impl Partition {
+    /// Takes over the topic's settings for tiered storage.
+    pub(crate) fn take_tier_rules(&self, state: &mut State, rules: Option<TierRules>, wakes: &mut Wakes) {
+        let Some(log) = &state.log else { return };
+        let changed = match (&mut state.tier, rules) {
+            (None, None) => return,
+            (Some(tier), Some(rules)) if tier.rules.generation == rules.generation => {
+                tier.rules = rules;
+                return;
+            }
+            (_, None) => {
+                state.tier = None;
+                log.remove_tier_files()
+            }
+            (_, Some(rules)) => {
+                let index = TierIndex::new(rules.generation, log.log_start_offset());
+                let tier = state.tier.insert(ReplicaTier::new(rules, index, true));
+                if log.log_start_offset() > 0 { tier.save(log) } else { Ok(()) }
+            }
+        };
+        // What only the store had is gone now.
+        let log_start = log.log_start_offset();
+        self.step(state, Input::LogStartMoved { log_start }, wakes);
+        Self::mark_all(state, wakes);
+        if let Err(error) = changed {
+            self.broken(state, &error, wakes);
+        }
+    }
+
+    /// Moves the log start and the local start as far as retention allows. The log then deletes the segments before the local start.
+    pub(crate) fn apply_tier_retention(&self, state: &mut State, now_ms: i64, wakes: &mut Wakes) {
+        let high_watermark = state.machine.high_watermark();
+        let (Some(log), Some(tier)) = (&mut state.log, &mut state.tier) else { return };
+        static NO_STORE: LogLimit = LogLimit::of_troubles();
+        if self.shared.options.tier.is_none()
+            && let Some(left_out) = NO_STORE.line(&())
+        {
+            tracing::error!(topic = %self.topic(), left_out, "the topic uses tiered storage, but this broker has none, so it cannot \
+                upload or read old records; set remote.log.storage.system.enable=true and ottla.tier.url");
+        }
+        let mut segments = spans(log, now_ms);
+        let mut move_local_start = || {
+            if tier.rules.must_roll(&segments, high_watermark, now_ms) {
+                log.roll()?;
+                segments = spans(log, now_ms);
+            }
+            if tier.is_unsaved {
+                tier.save(log)?;
+            }
+            let offsets = (log.log_start_offset(), high_watermark);
+            let local_start = tier.rules.local_start(&tier.index, &segments, offsets, now_ms);
+            log.increment_log_start_offset(if tier.is_unsaved {
+                tier.index.log_start_offset()
+            } else {
+                local_start
+            })
+        };
+        if let Err(error) = move_local_start() {
+            return self.broken(state, &error, wakes);
+        }
+        // Followers take over the leader's log start.
+        if state.machine.is_leader() {
+            let log_start = tier.rules.log_start(&tier.index, &segments, high_watermark, now_ms);
+            // If this fails, the partition is offline.
+            _ = self.move_log_start(state, log_start, wakes);
+        }
+    }
+
+    /// What this replica has in tiered storage; `None` if its topic does not use it.
+    pub fn tier_view(&self) -> Option<TierView> {
+        self.rules().tier()?;
+        let state = self.lock();
+        let (log, index) = (state.log.as_deref()?, &state.tier.as_deref()?.index);
+        let uploaded = index.covered_from(log.log_start_offset());
+        let mut waiting = spans(log, Clock::steady_wall_ms());
+        waiting.pop();
+        waiting.retain(|segment| segment.end_offset > uploaded && segment.bytes > 0);
+        Some(TierView {
+            local_start_offset: log.log_start_offset(),
+            tiered_offset: index.end_offset().map_or(-1, |end| end - 1),
+            tiered_bytes: index.parts().iter().map(ottla_tier::Part::bytes).sum(),
+            lag_segments: waiting.len(),
+            lag_bytes: waiting.iter().map(|segment| segment.bytes).sum(),
+        })
+    }
+}

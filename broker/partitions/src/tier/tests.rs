@@ -1,0 +1,414 @@
+//! Two brokers with real logs and a real folder as their store. The tests carry the messages between them, one step at a time.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_link::{Clock, Grant};
+use ottla_metadata::image::{LogIndex, MetadataImage};
+use ottla_proto::metadata::metadata_record::Record;
+use ottla_proto::metadata::{ConfigRecord, MetadataRecord, ResourceType};
+use ottla_replica::Input;
+use ottla_replica::follower::EpochEnd;
+use ottla_test_images::{TOPIC, image};
+use ottla_tier_store::{TierOptions, TierStore};
+use ottla_wire::error_code::ErrorCode;
+use ottla_wire::records::{BatchBuilder, BatchOptions, Batches};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
+use super::follower::adopt;
+use super::leader::{Done, Turn, carry_out, take_turn};
+use crate::read::FetchPartition;
+use crate::{FetchingReplica, Isolation, OffsetQuery, Partition, ReplicaManager, ReplicaOptions, Waiter};
+
+struct Broker {
+    manager: Arc<ReplicaManager>,
+    store: Arc<TierStore>,
+}
+
+struct Pair {
+    /// By id, minus one.
+    brokers: Vec<Broker>,
+    leader: usize,
+    epoch: i32,
+    directory: tempfile::TempDir,
+}
+
+fn fetch(offset: i64) -> FetchPartition {
+    FetchPartition {
+        offset,
+        bytes_max: 1 << 20,
+        current_leader_epoch: -1,
+        last_fetched_epoch: -1,
+        log_start_offset: -1,
+        isolation: Isolation::ReadUncommitted,
+        replica: None,
+        is_eligible: false,
+        allow_follower: true,
+        preferred_read_replica: -1,
+        at_least_one_batch: true,
+    }
+}
+
+fn id(at: usize) -> i32 {
+    i32::try_from(at).unwrap() + 1
+}
+
+impl Pair {
+    /// Broker 1 leads. The leader is always alone in the ISR, so the follower is as far behind as a test leaves it.
+    fn new() -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let mut pair = Self { brokers: Vec::new(), leader: 0, epoch: 0, directory };
+        pair.brokers = vec![pair.open(0, "store"), pair.open(1, "store")];
+        pair.elect(0);
+        pair
+    }
+
+    fn open(&self, at: usize, store: &str) -> Broker {
+        let (log_dir, store) =
+            (self.directory.path().join(at.to_string()), self.directory.path().join(store));
+        for directory in [&log_dir, &store] {
+            std::fs::create_dir_all(directory).unwrap();
+        }
+        let properties = BTreeMap::from([
+            ("remote.log.storage.system.enable".to_owned(), "true".to_owned()),
+            ("ottla.tier.url".to_owned(), format!("file://{}", store.display())),
+        ]);
+        let store = TierStore::open(TierOptions::of(&properties, &log_dir).unwrap().unwrap()).unwrap();
+        let options =
+            ReplicaOptions { tier: Some(Arc::clone(&store)), ..ReplicaOptions::new(id(at), vec![log_dir]) };
+        let grant = Arc::new(Grant::new());
+        grant.renew_lease(u64::MAX);
+        Broker { manager: ReplicaManager::open(options, Arc::new(properties), grant).unwrap(), store }
+    }
+
+    fn image(&self) -> Arc<MetadataImage> {
+        let setting = |(name, value): (&str, &str)| {
+            let (name, value) = (name.to_owned(), Some(value.to_owned()));
+            let resource_type = ResourceType::Topic.into();
+            let config = ConfigRecord { resource_type, resource_name: TOPIC.to_owned(), name, value };
+            MetadataRecord { record: Some(Record::Config(config)) }
+        };
+        // About three records in a segment.
+        let settings =
+            [("remote.storage.enable", "true"), ("local.retention.bytes", "1"), ("segment.bytes", "250")];
+        let image = image(1, 1, id(self.leader), (self.epoch, self.epoch), &[id(self.leader)]);
+        Arc::new(image.apply(LogIndex(100), &settings.map(setting)).unwrap().0)
+    }
+
+    fn elect(&mut self, at: usize) {
+        (self.leader, self.epoch) = (at, self.epoch + 1);
+        for broker in &self.brokers {
+            broker.manager.apply_image(&self.image(), None);
+        }
+        self.replica(at).report(Input::PredecessorSettled { broker: id(1 - at), leader_epoch: self.epoch });
+    }
+
+    /// Stops a broker, changes its replica's directory, and starts it again.
+    fn restart(&mut self, at: usize, store: &str, change: impl FnOnce(PathBuf)) {
+        self.brokers.remove(at).manager.close();
+        let log_dir = self.directory.path().join(at.to_string());
+        // The old partitions may still hold the lock.
+        std::fs::remove_file(log_dir.join(".lock")).unwrap();
+        change(log_dir.join(format!("{TOPIC}-0")));
+        self.brokers.insert(at, self.open(at, store));
+        self.elect(self.leader);
+    }
+
+    fn replica(&self, at: usize) -> Arc<Partition> {
+        self.brokers[at].manager.by_name(TOPIC, 0).unwrap()
+    }
+
+    fn local_start(&self, at: usize) -> i64 {
+        self.replica(at).tier_view().unwrap().local_start_offset
+    }
+
+    /// Each value names its leader epoch.
+    fn produce(&self, count: usize) -> Vec<Bytes> {
+        let value = Bytes::from(format!("epoch {:04}", self.epoch));
+        for _ in 0..count {
+            let mut builder = BatchBuilder::new(BatchOptions::default());
+            builder.add(Clock::wall_ms(), None, Some(&value), &[]).unwrap();
+            self.replica(self.leader)
+                .append_as_leader(builder.finish().unwrap(), 1, Clock::wall_ms())
+                .unwrap();
+        }
+        vec![value; count]
+    }
+
+    /// One fetch of the follower. False: it has everything.
+    fn replicate_once(&self) -> bool {
+        let (leader, follower) = (self.replica(self.leader), self.replica(1 - self.leader));
+        let position = follower.fetch_position(self.epoch).unwrap();
+        let answer = leader.fetch(&FetchPartition {
+            replica: Some(FetchingReplica { broker_id: id(1 - self.leader), broker_epoch: -1 }),
+            last_fetched_epoch: position.last_fetched_epoch,
+            log_start_offset: position.log_start_offset,
+            ..fetch(position.offset)
+        });
+        let next = match (answer.error, answer.diverging) {
+            (ErrorCode::None, Some((epoch, end_offset))) => {
+                follower.truncate_to_leader(self.epoch, EpochEnd { epoch, end_offset })
+            }
+            (ErrorCode::None, None) => {
+                let records = answer.slice.map(|slice| slice.to_bytes().unwrap()).unwrap_or_default();
+                follower.append_as_follower(
+                    self.epoch,
+                    &records,
+                    answer.high_watermark,
+                    answer.log_start_offset,
+                )
+            }
+            (ErrorCode::OffsetOutOfRange, _) => follower.start_over(self.epoch, answer.log_start_offset),
+            (ErrorCode::OffsetMovedToTieredStorage, _) => {
+                let (_, question) = follower.tier_question(true).unwrap();
+                let Some(answer) = leader.tier_answer(&question, usize::MAX) else { return false };
+                follower.start_behind_store(&question, answer)
+            }
+            other => panic!("{other:?}"),
+        };
+        next.unwrap() != position
+    }
+
+    fn replicate(&self) {
+        assert!((0..1_000).any(|_| !self.replicate_once()), "the follower goes round in circles");
+    }
+
+    async fn exchange(&self) {
+        let follower = self.replica(1 - self.leader);
+        let Some((_, question)) = follower.tier_question(false) else { return };
+        let answer = self.replica(self.leader).tier_answer(&question, usize::MAX).unwrap_or_default();
+        adopt(&self.brokers[1 - self.leader].store, vec![(follower, question)], vec![answer]).await;
+    }
+
+    async fn lead(&self) -> Turn {
+        let Broker { manager, store } = &self.brokers[self.leader];
+        loop {
+            match take_turn(manager, store, self.replica(self.leader).id()).await {
+                Turn::GoesOn => {}
+                last => return last,
+            }
+        }
+    }
+
+    fn retain(&self) {
+        for at in 0..2 {
+            self.replica(at).enforce_retention(Clock::wall_ms());
+        }
+    }
+
+    /// Everything that brokers do by themselves.
+    async fn settle(&self) {
+        for _ in 0..2 {
+            self.lead().await;
+            self.replicate();
+            self.exchange().await;
+        }
+        self.retain();
+    }
+
+    /// The values from the log start on.
+    async fn read(&self, at: usize) -> Result<Vec<Bytes>, ErrorCode> {
+        let (replica, mut values) = (self.replica(at), Vec::new());
+        let mut offset = replica.view().log_start_offset;
+        while offset < replica.high_watermark() {
+            let result = replica.fetch(&fetch(offset));
+            if result.error != ErrorCode::None {
+                return Err(result.error);
+            }
+            let Some(slice) = result.slice else {
+                tokio::time::timeout(Duration::from_secs(60), self.brokers[at].store.arrivals())
+                    .await
+                    .unwrap();
+                continue;
+            };
+            for record in
+                Batches::new(slice.to_bytes().unwrap()).flat_map(|batch| batch.unwrap().records().unwrap())
+            {
+                let record = record.unwrap();
+                assert_eq!(record.offset, offset);
+                values.extend(record.value);
+                offset += 1;
+            }
+        }
+        Ok(values)
+    }
+
+    fn objects(&self) -> usize {
+        let folder = format!("store/{}/0/00000", self.replica(0).topic_id().simple());
+        std::fs::read_dir(self.directory.path().join(folder)).map_or(0, Iterator::count)
+    }
+}
+
+#[tokio::test]
+async fn a_replica_keeps_its_records_until_its_own_index_lists_them() {
+    let mut pair = Pair::new();
+    let written = pair.produce(10);
+    pair.replicate();
+    pair.retain();
+    assert_eq!((pair.local_start(0), pair.local_start(1)), (0, 0));
+    pair.lead().await;
+    pair.retain();
+    assert_eq!((pair.local_start(0), pair.local_start(1)), (9, 0));
+    pair.restart(1, "another store", drop);
+    pair.settle().await;
+    assert_eq!(pair.local_start(1), 0, "it does not see the leader's objects");
+    pair.restart(1, "store", drop);
+    pair.settle().await;
+    assert_eq!(pair.local_start(1), 9);
+    pair.elect(1);
+    assert_eq!(pair.read(1).await, Ok(written));
+}
+
+#[tokio::test]
+async fn objects_stay_until_every_replica_has_moved_its_log_start() {
+    let pair = Pair::new();
+    pair.produce(10);
+    pair.settle().await;
+    pair.replica(0).delete_records(7, &Waiter::new(1)).unwrap();
+    pair.lead().await;
+    assert_eq!(pair.objects(), 3);
+    pair.settle().await;
+    assert_eq!((pair.objects(), pair.read(1).await.unwrap().len()), (1, 3));
+}
+
+#[tokio::test]
+async fn without_the_store_new_records_are_served_and_the_log_start_stays() {
+    let mut pair = Pair::new();
+    let mut written = pair.produce(10);
+    pair.settle().await;
+    let (store, gone) = (pair.directory.path().join("store"), pair.directory.path().join("gone"));
+    std::fs::rename(&store, &gone).unwrap();
+    pair.elect(1);
+    written.extend(pair.produce(10));
+    assert_eq!(pair.lead().await, Turn::StoreIsDown);
+    pair.settle().await;
+    assert_eq!(pair.read(0).await, Err(ErrorCode::KafkaStorageError));
+    assert_eq!((pair.replica(1).view().log_start_offset, pair.local_start(1)), (0, 9));
+    assert!(pair.replica(1).fetch(&fetch(9)).slice.is_some());
+    std::fs::rename(&gone, &store).unwrap();
+    pair.settle().await;
+    assert_eq!((pair.local_start(1), pair.read(1).await), (18, Ok(written)));
+}
+
+#[tokio::test]
+async fn a_lost_index_comes_back_from_the_store_and_nothing_is_deleted_meanwhile() {
+    let mut pair = Pair::new();
+    let written = pair.produce(10);
+    pair.settle().await;
+    pair.restart(0, "store", |replica| {
+        std::fs::write(replica.join("tier-index"), "damaged").unwrap();
+        std::fs::remove_file(replica.join("tier-start")).unwrap();
+    });
+    pair.replicate();
+    pair.retain();
+    let earliest =
+        |pair: &Pair| pair.replica(0).list_offset(OffsetQuery::Earliest, None, -1).map(|found| found.offset);
+    assert_eq!(earliest(&pair), Err(ErrorCode::OffsetNotAvailable));
+    assert_eq!(pair.read(0).await, Err(ErrorCode::KafkaStorageError));
+    pair.settle().await;
+    assert_eq!((earliest(&pair), pair.objects()), (Ok(0), 3));
+    assert_eq!((pair.read(0).await, pair.read(1).await), (Ok(written.clone()), Ok(written)));
+}
+
+#[tokio::test]
+async fn a_store_that_shows_too_little_does_not_move_the_log_start_of_a_lost_index() {
+    let mut pair = Pair::new();
+    let written = pair.produce(10);
+    pair.settle().await;
+    pair.replica(0).delete_records(1, &Waiter::new(1)).unwrap();
+    pair.settle().await;
+    let topic = pair.directory.path().join(format!("store/{}", pair.replica(0).topic_id().simple()));
+    let hidden = pair.directory.path().join("hidden");
+    std::fs::rename(&topic, &hidden).unwrap();
+    pair.restart(0, "store", |replica| std::fs::remove_file(replica.join("tier-index")).unwrap());
+    pair.settle().await;
+    assert_eq!(pair.replica(0).view().log_start_offset, 1);
+    assert_eq!(pair.read(0).await, Err(ErrorCode::KafkaStorageError));
+    // The same leader notices that the objects are back.
+    std::fs::rename(&hidden, &topic).unwrap();
+    pair.settle().await;
+    assert_eq!((pair.replica(0).view().log_start_offset, pair.objects()), (1, 3));
+    assert!(pair.read(0).await.unwrap().ends_with(&written[1..]));
+}
+
+#[tokio::test]
+async fn a_new_replica_knows_the_producers_whose_records_are_only_in_the_store() {
+    let mut pair = Pair::new();
+    let send = |pair: &Pair| {
+        let options =
+            BatchOptions { producer_id: 5, producer_epoch: 0, base_sequence: 0, ..BatchOptions::default() };
+        let mut builder = BatchBuilder::new(options);
+        builder.add(Clock::wall_ms(), None, Some(b"once"), &[]).unwrap();
+        let appended =
+            pair.replica(pair.leader).append_as_leader(builder.finish().unwrap(), 1, Clock::wall_ms());
+        appended.unwrap().base_offset
+    };
+    assert_eq!(send(&pair), 0);
+    pair.produce(50);
+    pair.lead().await;
+    pair.retain();
+    pair.replicate();
+    assert!(pair.local_start(1) > 45);
+    pair.elect(1);
+    assert_eq!((send(&pair), pair.read(1).await.unwrap().len()), (0, 51));
+}
+
+/// Elections come at any moment, so most are unclean. Uploads end late, after other elections too.
+#[tokio::test]
+async fn whatever_happens_the_leader_serves_its_own_history_and_its_follower_the_same() {
+    let first = std::env::var("OTTLA_FAULT_SEED").map_or(0, |seed| seed.parse().unwrap());
+    for seed in first..first + 10 {
+        let (mut pair, mut dice) = (Pair::new(), StdRng::seed_from_u64(seed));
+        // What each broker's log holds from offset 0 on, the deleted records included.
+        let mut histories: [Vec<Bytes>; 2] = Default::default();
+        let mut late: Vec<(Arc<Partition>, _, i32, Done)> = Vec::new();
+        for step in 0..100 {
+            let (leader, follower) = (pair.leader, 1 - pair.leader);
+            match dice.random_range(0..20) {
+                0..4 => histories[leader].extend(pair.produce(dice.random_range(1..8))),
+                4..7 => {
+                    pair.replicate();
+                    histories[follower] = histories[leader].clone();
+                }
+                7..10 => _ = pair.lead().await,
+                10 => {
+                    let (replica, Broker { manager, store }) = (pair.replica(leader), &pair.brokers[leader]);
+                    if let Some((folder, epoch, job)) = replica.next_job() {
+                        late.push((
+                            replica,
+                            folder,
+                            epoch,
+                            carry_out(manager, store, &folder, job).await.unwrap(),
+                        ));
+                    }
+                }
+                11 => {
+                    for (replica, folder, epoch, done) in late.drain(..) {
+                        replica.finish_job(&folder, epoch, done);
+                    }
+                }
+                12..14 => pair.exchange().await,
+                14..17 => pair.retain(),
+                17 => pair.elect(follower),
+                18 => pair.restart(dice.random_range(0..2), "store", drop),
+                _ => {
+                    let replica = pair.replica(leader);
+                    let before = dice.random_range(0..=replica.high_watermark() / 3);
+                    replica.delete_records(before, &Waiter::new(1)).unwrap();
+                }
+            }
+            if step % 10 == 9 {
+                let start = usize::try_from(pair.replica(pair.leader).view().log_start_offset).unwrap();
+                let expected = histories[pair.leader][start..].to_vec();
+                assert_eq!(pair.read(pair.leader).await, Ok(expected), "seed {seed}, step {step}");
+            }
+        }
+        pair.settle().await;
+        let read = pair.read(1 - pair.leader).await.unwrap();
+        assert!(histories[pair.leader].ends_with(&read), "seed {seed}");
+    }
+}

@@ -1,0 +1,260 @@
+//! Downloads what readers have asked for, and keeps it: footers in memory, chunks of records on disk.
+//!
+//! Nobody waits here. A reader that misses gets nothing, and the download goes on without it. Later, [`TierStore::arrivals`] names the
+//! partition, and its readers look again. So a slow download is never cut off and begun again, and two readers share one request.
+
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use ottla_link::log_limit::LogLimit;
+use ottla_tier::{BatchMarks, Chunk, Folder, Footer, Lru, ObjectName, Part};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::objects::StoreError;
+use crate::read::Lookup;
+use crate::store::{TierStore, on_disk};
+
+/// Memory for footers. One of a 1 GiB segment without aborted transactions takes 8 KiB.
+const FOOTER_BYTES_MAX: u64 = 64 << 20;
+/// A chunk counts as at least so large. That limits the number of files, and the memory for their names.
+const CHUNK_WEIGHT_MIN: u64 = 64 << 10;
+/// Downloads that wait for their turn. Further readers are woken when there is room.
+const QUEUED_MAX: usize = 1_000;
+/// After a download has failed, its readers get an error for so long. Then the next one tries again.
+const FAILURE_PAUSE: Duration = Duration::from_secs(1);
+
+/// A footer, or the chunk at a position.
+type Key = (Folder, ObjectName, Option<u64>);
+
+/// Something to download.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Download {
+    pub(crate) folder: Folder,
+    pub(crate) part: Part,
+    /// `None`: the footer.
+    pub(crate) chunk: Option<Chunk>,
+}
+
+impl Download {
+    fn key(&self) -> Key {
+        (self.folder, self.part.object, self.chunk.map(|chunk| chunk.position))
+    }
+}
+
+/// A chunk on disk. Its bytes were checked before they were written.
+#[derive(Debug)]
+pub(crate) struct CachedChunk {
+    pub(crate) path: PathBuf,
+    pub(crate) marks: BatchMarks,
+}
+
+struct State {
+    footers: Lru<Key, Arc<Footer>>,
+    chunks: Lru<Key, Arc<CachedChunk>>,
+    queue: VecDeque<Download>,
+    /// In the queue, or being downloaded.
+    pending: HashSet<Key>,
+    workers: usize,
+    failed: HashMap<Key, Instant>,
+    /// Partitions whose readers found the queue full.
+    turned_away: HashSet<Folder>,
+    /// Partitions whose readers should look again.
+    arrived: HashSet<Folder>,
+}
+
+pub(crate) struct Cache {
+    directory: PathBuf,
+    state: Mutex<State>,
+    arrival: Notify,
+}
+
+impl Cache {
+    pub(crate) fn new(directory: PathBuf, bytes_max: u64) -> Self {
+        let state = State {
+            footers: Lru::new(FOOTER_BYTES_MAX),
+            chunks: Lru::new(bytes_max),
+            queue: VecDeque::new(),
+            pending: HashSet::new(),
+            workers: 0,
+            failed: HashMap::new(),
+            turned_away: HashSet::new(),
+            arrived: HashSet::new(),
+        };
+        Self { directory, state: Mutex::new(state), arrival: Notify::new() }
+    }
+}
+
+/// Whether somebody waits for a download.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Need {
+    Now,
+    /// A reader will probably want it soon. It is only downloaded if nobody has to wait for that.
+    Ahead,
+}
+
+impl TierStore {
+    /// Removes the files of an earlier process. Call it before the first read. Blocks.
+    pub fn clear_cache(&self) {
+        if let Err(error) = std::fs::remove_dir_all(&self.cache.directory)
+            && error.kind() != std::io::ErrorKind::NotFound
+        {
+            tracing::warn!(directory = %self.cache.directory.display(), %error, "cannot empty the cache");
+        }
+    }
+
+    /// Bytes that the cache uses on disk.
+    pub fn cache_bytes(&self) -> u64 {
+        self.cache.state.lock().chunks.weight()
+    }
+
+    /// Waits until downloads have ended, and returns the partitions whose readers should look again.
+    pub async fn arrivals(&self) -> HashSet<Folder> {
+        loop {
+            let arrived = std::mem::take(&mut self.cache.state.lock().arrived);
+            if !arrived.is_empty() {
+                return arrived;
+            }
+            self.cache.arrival.notified().await;
+        }
+    }
+
+    pub(crate) fn footer(self: &Arc<Self>, folder: Folder, part: Part, need: Need) -> Lookup<Arc<Footer>> {
+        let download = Download { folder, part, chunk: None };
+        let mut state = self.cache.state.lock();
+        let found = state.footers.get(&download.key()).cloned();
+        found.map_or_else(|| self.ask(&mut state, download, need), Lookup::Ready)
+    }
+
+    pub(crate) fn chunk(self: &Arc<Self>, download: Download, need: Need) -> Lookup<Arc<CachedChunk>> {
+        let mut state = self.cache.state.lock();
+        let found = state.chunks.get(&download.key()).cloned();
+        found.map_or_else(|| self.ask(&mut state, download, need), Lookup::Ready)
+    }
+
+    /// The file of a chunk cannot be read: downloads it again.
+    pub(crate) fn lost<T>(self: &Arc<Self>, download: Download, error: &std::io::Error) -> Lookup<T> {
+        // Otherwise the file may be sound, for example if the process has too many open files.
+        if error.kind() != std::io::ErrorKind::NotFound {
+            return Lookup::Failed;
+        }
+        let mut state = self.cache.state.lock();
+        state.chunks.remove(&download.key());
+        self.ask(&mut state, download, Need::Now)
+    }
+
+    fn ask<T>(self: &Arc<Self>, state: &mut State, download: Download, need: Need) -> Lookup<T> {
+        let key = download.key();
+        if state.failed.get(&key).is_some_and(|at| at.elapsed() < FAILURE_PAUSE) {
+            return Lookup::Failed;
+        }
+        let downloads_max = self.downloads_max.load(Ordering::Relaxed);
+        if state.pending.contains(&key) || (need == Need::Ahead && state.pending.len() >= downloads_max) {
+            return Lookup::Pending;
+        }
+        if state.queue.len() >= QUEUED_MAX {
+            state.turned_away.insert(download.folder);
+            return Lookup::Pending;
+        }
+        self.counters.cache_misses.add(usize::from(need == Need::Now));
+        state.pending.insert(key);
+        state.queue.push_back(download);
+        if state.workers < downloads_max {
+            state.workers += 1;
+            self.threads().spawn(Arc::clone(self).work());
+        }
+        Lookup::Pending
+    }
+
+    async fn work(self: Arc<Self>) {
+        while let Some(download) = self.next_download() {
+            let result = match self.download(download).await {
+                // A byte may have changed on the way.
+                Err(StoreError::Format(_)) => self.download(download).await,
+                other => other,
+            };
+            if let Err(error) = &result {
+                self.report(download, error);
+            }
+            let mut state = self.cache.state.lock();
+            state.pending.remove(&download.key());
+            state.failed.retain(|_, at| at.elapsed() < FAILURE_PAUSE);
+            if result.is_err() {
+                state.failed.insert(download.key(), Instant::now());
+            }
+            state.arrived.insert(download.folder);
+            if state.queue.len() <= QUEUED_MAX / 2 {
+                let turned_away = std::mem::take(&mut state.turned_away);
+                state.arrived.extend(turned_away);
+            }
+            self.cache.arrival.notify_one();
+        }
+    }
+
+    fn next_download(&self) -> Option<Download> {
+        let mut state = self.cache.state.lock();
+        let is_surplus = state.workers > self.downloads_max.load(Ordering::Relaxed);
+        let next = if is_surplus { None } else { state.queue.pop_front() };
+        state.workers -= usize::from(next.is_none());
+        next
+    }
+
+    async fn download(&self, download: Download) -> Result<(), StoreError> {
+        let Download { folder, part, chunk } = download;
+        let Some(chunk) = chunk else {
+            let tail = self
+                .get(&folder, &part.object, part.record_bytes..part.record_bytes + part.tail_bytes)
+                .await?;
+            let footer = Footer::from_tail(&tail, &part.object)?;
+            let weight = footer.memory_bytes() as u64;
+            self.cache.state.lock().footers.insert(download.key(), Arc::new(footer), weight);
+            return Ok(());
+        };
+        self.pay(&self.fetch_throttle, chunk.length.into()).await;
+        let bytes = self.get(&folder, &part.object, chunk.position..chunk.end_position()).await?;
+        self.counters.fetched_bytes.add(bytes.len());
+        let directory = self.cache.directory.clone();
+        let cached = on_disk(move || {
+            let marks = chunk.check(&bytes)?;
+            let path = directory.join(format!("{:016x}.chunk", rand::random::<u64>()));
+            if let Err(error) =
+                std::fs::create_dir_all(&directory).and_then(|()| std::fs::write(&path, &bytes))
+            {
+                // A full disk needs the room.
+                drop(std::fs::remove_file(&path));
+                return Err(error.into());
+            }
+            Ok(Arc::new(CachedChunk { path, marks }))
+        });
+        let (cached, weight) = (cached.await?, u64::from(chunk.length).max(CHUNK_WEIGHT_MIN));
+        let dropped = self.cache.state.lock().chunks.insert(download.key(), cached, weight);
+        if dropped.is_empty() {
+            return Ok(());
+        }
+        on_disk(move || {
+            for chunk in dropped {
+                // The next start removes what is left.
+                drop(std::fs::remove_file(&chunk.path));
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    fn report(&self, download: Download, error: &StoreError) {
+        match error {
+            // An outage has its own log line.
+            StoreError::Store(_) => return,
+            StoreError::Missing(_) | StoreError::Format(_) => self.counters.unreadable_objects.add(1),
+            StoreError::Disk(_) => {}
+        }
+        static UNREADABLE: LogLimit = LogLimit::of_troubles();
+        if let Some(left_out) = UNREADABLE.line(&download.part.object) {
+            let (folder, object) = (download.folder, download.part.object);
+            tracing::error!(%folder, %object, %error, left_out, "cannot read records from tiered storage");
+        }
+    }
+}

@@ -1,0 +1,203 @@
+//! The store of a broker: its threads, its limits, and what it counts.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use object_store::ObjectStore;
+use ottla_link::{Counter, Throttle, Times};
+use parking_lot::Mutex;
+use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::sync::Semaphore;
+
+use crate::cache::Cache;
+use crate::objects::StoreError;
+use crate::options::{OptionsError, TierOptions};
+use crate::upload::MEMORY_BYTES_MAX;
+
+/// They sign, encrypt and check. Files are read and written on further threads.
+const THREADS: usize = 2;
+/// A transfer that waits for its rate looks so often whether somebody has changed the rate.
+const THROTTLE_CHECK_MS: u64 = 1_000;
+
+/// A kind of request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Operation {
+    /// Writes an object, in one request or in pieces.
+    Put,
+    /// Reads a range of an object, or its size.
+    Get,
+    /// Lists a folder.
+    List,
+    /// Deletes objects.
+    Delete,
+}
+
+impl Operation {
+    /// All kinds, with their names in metrics.
+    pub const ALL: [(Self, &str); 4] =
+        [(Self::Put, "put"), (Self::Get, "get"), (Self::List, "list"), (Self::Delete, "delete")];
+}
+
+/// The requests of one kind.
+#[derive(Debug, Default)]
+pub struct Requests {
+    /// Those that succeeded.
+    pub succeeded: Counter,
+    /// Those that failed.
+    pub failed: Counter,
+}
+
+/// What is counted, for the metrics page.
+#[derive(Debug, Default)]
+pub struct TierCounters {
+    requests: [Requests; Operation::ALL.len()],
+    /// How long requests took.
+    pub request_times: Times,
+    /// Bytes of records that were uploaded.
+    pub copied_bytes: Counter,
+    /// Bytes of records that were downloaded.
+    pub fetched_bytes: Counter,
+    /// Reads that found their records in the cache.
+    pub cache_hits: Counter,
+    /// Downloads that a reader had to wait for.
+    pub cache_misses: Counter,
+    /// Objects that were missing or damaged when somebody wanted to read them.
+    pub unreadable_objects: Counter,
+}
+
+impl TierCounters {
+    /// The requests of one kind.
+    pub fn requests(&self, operation: Operation) -> &Requests {
+        &self.requests[operation as usize]
+    }
+}
+
+/// See the crate.
+pub struct TierStore {
+    pub(crate) options: TierOptions,
+    pub(crate) client: Arc<dyn ObjectStore>,
+    /// It is only `None` while the store is dropped.
+    runtime: Option<Runtime>,
+    handle: Handle,
+    pub(crate) cache: Cache,
+    /// Bytes that uploads may hold in memory.
+    pub(crate) upload_memory: Semaphore,
+    /// `remote.log.manager.copy.max.bytes.per.second`.
+    pub copy_throttle: Throttle,
+    /// `remote.log.manager.fetch.max.bytes.per.second`.
+    pub fetch_throttle: Throttle,
+    pub(crate) downloads_max: AtomicUsize,
+    /// What is counted.
+    pub counters: TierCounters,
+    /// Since when all requests have failed.
+    down_since: Mutex<Option<Instant>>,
+    opened: Instant,
+}
+
+impl std::fmt::Debug for TierStore {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.options.url)
+    }
+}
+
+impl TierStore {
+    /// Starts the threads. This changes no file and sends no request.
+    pub fn open(options: TierOptions) -> Result<Arc<Self>, OptionsError> {
+        let client = options.client()?;
+        let runtime =
+            Builder::new_multi_thread().worker_threads(THREADS).thread_name("tier").enable_all().build();
+        let runtime = runtime.map_err(|error| OptionsError {
+            property: "remote.log.storage.system.enable",
+            message: format!("cannot start threads: {error}"),
+        })?;
+        Ok(Arc::new(Self {
+            cache: Cache::new(options.cache_directory.clone(), options.cache_bytes),
+            options,
+            client,
+            handle: runtime.handle().clone(),
+            runtime: Some(runtime),
+            upload_memory: Semaphore::new(MEMORY_BYTES_MAX),
+            copy_throttle: Throttle::default(),
+            fetch_throttle: Throttle::default(),
+            downloads_max: AtomicUsize::new(1),
+            counters: TierCounters::default(),
+            down_since: Mutex::default(),
+            opened: Instant::now(),
+        }))
+    }
+
+    /// The store's own threads. Run everything there that waits for the store.
+    pub fn threads(&self) -> &Handle {
+        &self.handle
+    }
+
+    /// `remote.log.reader.threads`: how many downloads run at the same time.
+    pub fn set_downloads_max(&self, count: usize) {
+        self.downloads_max.store(count.max(1), Ordering::Relaxed);
+    }
+
+    /// False if the last request has failed.
+    pub fn is_up(&self) -> bool {
+        self.down_since.lock().is_none()
+    }
+
+    /// Runs a request, counts it, and logs when an outage begins or ends.
+    pub(crate) async fn request<T>(
+        &self,
+        operation: Operation,
+        request: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<T, StoreError> {
+        let began = Instant::now();
+        let result = match self.check_folder().await {
+            Ok(()) => request.await,
+            Err(error) => Err(error),
+        };
+        self.counters.request_times.observe(began.elapsed());
+        let (requests, url) = (self.counters.requests(operation), &self.options.url);
+        if result.is_ok() { &requests.succeeded } else { &requests.failed }.add(1);
+        let mut down_since = self.down_since.lock();
+        match (&result, *down_since) {
+            (Err(StoreError::Store(error)), None) => {
+                *down_since = Some(began);
+                tracing::error!(
+                    url,
+                    error,
+                    "cannot use tiered storage: new records stay on disk, and reads of old records wait"
+                );
+            }
+            (Ok(_), Some(since)) => {
+                *down_since = None;
+                tracing::info!(url, after_seconds = since.elapsed().as_secs(), "tiered storage works again");
+            }
+            _ => {}
+        }
+        result
+    }
+
+    /// Counts bytes against a rate, after the earlier ones are paid for.
+    pub(crate) async fn pay(&self, throttle: &Throttle, bytes: u64) {
+        let now_ms = || u64::try_from(self.opened.elapsed().as_millis()).unwrap_or(u64::MAX);
+        while throttle.is_exceeded(now_ms()) {
+            let wait_ms = throttle.due_ms().saturating_sub(now_ms()).clamp(1, THROTTLE_CHECK_MS);
+            tokio::time::sleep(Duration::from_millis(wait_ms)).await;
+        }
+        throttle.count(now_ms(), bytes);
+    }
+}
+
+impl Drop for TierStore {
+    fn drop(&mut self) {
+        // Waiting for the threads could mean waiting for a store that hangs.
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+/// Runs work that waits for a disk.
+pub(crate) async fn on_disk<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
+) -> Result<T, StoreError> {
+    tokio::task::spawn_blocking(work).await.map_err(|error| StoreError::Disk(std::io::Error::other(error)))?
+}

@@ -1,0 +1,161 @@
+//! Uploads to a folder, and reads back.
+
+use std::io::Write;
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_tier::{Folder, Footer, Part, Wanted};
+use ottla_wire::records::{BatchBuilder, BatchOptions, set_base_offset};
+
+use super::*;
+
+const FOLDER: Folder = Folder { topic_id: uuid::Uuid::from_u128(7), generation: 0, partition: 0 };
+
+struct Fixture {
+    directory: tempfile::TempDir,
+    store: Arc<TierStore>,
+}
+
+/// One batch of one record for each size. The offset is also the timestamp.
+fn batches(first_offset: i64, sizes: &[usize]) -> Vec<Vec<u8>> {
+    let batch = |(offset, size): (i64, &usize)| {
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.add(offset, None, Some(&vec![offset.to_le_bytes()[0]; *size]), &[]).unwrap();
+        let mut bytes = builder.finish().unwrap().to_vec();
+        set_base_offset(&mut bytes, offset);
+        bytes
+    };
+    (first_offset..).zip(sizes).map(batch).collect()
+}
+
+impl Fixture {
+    fn new(cache_bytes: u64) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::create_dir(directory.path().join("store")).unwrap();
+        let properties = [
+            ("remote.log.storage.system.enable", "true".to_owned()),
+            ("ottla.tier.url", format!("file://{}/store", directory.path().display())),
+            ("ottla.tier.cache.bytes", cache_bytes.to_string()),
+        ];
+        let properties = properties.map(|(name, value)| (name.to_owned(), value)).into();
+        let store =
+            TierStore::open(TierOptions::of(&properties, directory.path()).unwrap().unwrap()).unwrap();
+        Self { directory, store }
+    }
+
+    async fn upload(
+        &self,
+        first_offset: i64,
+        batches: &[Vec<u8>],
+        piece_bytes: usize,
+    ) -> Result<Part, StoreError> {
+        let (mut file, bytes) = (tempfile::tempfile().unwrap(), batches.concat());
+        file.write_all(&bytes).unwrap();
+        let source = Source {
+            file: Arc::new(file),
+            position: 0,
+            length: bytes.len(),
+            first_offset,
+            leader_epoch: 1,
+            footer: Footer::default(),
+        };
+        let end_offset = first_offset + i64::try_from(batches.len()).unwrap();
+        self.store.upload_in_pieces(&FOLDER, source, end_offset, piece_bytes).await
+    }
+
+    fn path(&self, part: &Part) -> PathBuf {
+        self.directory.path().join(format!("store/{FOLDER}/{}", part.object))
+    }
+
+    /// Looks again after each arrival, as a waiting fetch does.
+    async fn until_known<T>(&self, look: impl Fn() -> Lookup<T>) -> Option<T> {
+        loop {
+            match look() {
+                Lookup::Ready(found) => return Some(found),
+                Lookup::Failed => return None,
+                Lookup::Pending => {
+                    let arrived = tokio::time::timeout(Duration::from_secs(60), self.store.arrivals()).await;
+                    assert!(arrived.unwrap().contains(&FOLDER));
+                }
+            }
+        }
+    }
+
+    async fn batch(&self, part: Part, offset: i64) -> Option<Vec<u8>> {
+        let wanted = Wanted { offset, until: i64::MAX, bytes_max: 1, at_least_one_batch: true };
+        let found = self.until_known(|| self.store.read(FOLDER, (part, None), wanted, false)).await?;
+        let Found::Here(records) = found else { panic!("{found:?}") };
+        let mut bytes = vec![0; records.length];
+        records.file.read_exact_at(&mut bytes, records.position).unwrap();
+        Some(bytes)
+    }
+}
+
+#[tokio::test]
+async fn records_come_back_unchanged_through_a_cache_that_is_smaller_than_they_are() {
+    let fixture = Fixture::new(12 << 20);
+    let written = batches(10, &[100, 3 << 20, 3 << 20, 5 << 20, 0, 3 << 20, 3 << 20]);
+    let part = fixture.upload(10, &written, 5 << 20).await.unwrap();
+    assert!(std::fs::read(fixture.path(&part)).unwrap().starts_with(&written.concat()));
+    for (offset, batch) in (10..).zip(&written).chain([(10, &written[0])]) {
+        assert!(fixture.batch(part, offset).await.as_ref() == Some(batch), "{offset}");
+        assert!(fixture.store.cache_bytes() <= 12 << 20);
+    }
+    let search = |timestamp, offsets: std::ops::Range<i64>| {
+        let store = &fixture.store;
+        fixture.until_known(move || store.find_time(FOLDER, part, timestamp, offsets.clone()))
+    };
+    assert!(matches!(search(15, 10..17).await, Some(Found::Here((15, 15, _)))));
+    assert_eq!(search(16, 10..13).await, Some(Found::NotBefore(13)));
+    fixture.store.clear_cache();
+    assert!(fixture.batch(part, 15).await.as_ref() == Some(&written[5]), "somebody has removed the files");
+}
+
+#[tokio::test]
+async fn damage_is_neither_uploaded_nor_served() {
+    let fixture = Fixture::new(1 << 30);
+    let mut written = batches(0, &[100, 100]);
+    let (damaged, missing) = (
+        fixture.upload(0, &written, 1 << 20).await.unwrap(),
+        fixture.upload(0, &written, 1 << 20).await.unwrap(),
+    );
+    // The offset of a batch, which its own checksum leaves out.
+    std::fs::File::options().write(true).open(fixture.path(&damaged)).unwrap().write_all_at(&[1], 7).unwrap();
+    std::fs::remove_file(fixture.path(&missing)).unwrap();
+    assert_eq!((fixture.batch(damaged, 0).await, fixture.batch(missing, 0).await), (None, None));
+    assert!(fixture.store.counters.unreadable_objects.get() >= 2 && fixture.store.is_up());
+    assert!(fixture.store.check(&FOLDER, &missing).await.is_err());
+    written[1][100] ^= 1;
+    assert!(matches!(fixture.upload(0, &written, 1 << 20).await, Err(StoreError::Format(_))));
+}
+
+#[tokio::test]
+async fn objects_describe_themselves_and_go_when_the_log_start_has_passed_them() {
+    let fixture = Fixture::new(1 << 30);
+    let mut parts = Vec::new();
+    for first_offset in [0, 2, 4] {
+        parts.push(fixture.upload(first_offset, &batches(first_offset, &[9, 9]), 1 << 20).await.unwrap());
+    }
+    let survey = || async {
+        let mut found = fixture.store.survey(&FOLDER, i64::MAX, |_| true).await?;
+        found.sort_by_key(|part| part.first_offset);
+        Ok::<_, StoreError>(found)
+    };
+    assert_eq!(survey().await.unwrap(), parts);
+    assert_eq!(fixture.store.delete_below(&FOLDER, 3).await.unwrap(), 1);
+    assert_eq!(survey().await.unwrap(), parts[1..]);
+
+    let (store, moved) = (fixture.directory.path().join("store"), fixture.directory.path().join("moved"));
+    std::fs::rename(&store, &moved).unwrap();
+    assert!(survey().await.is_err() && !fixture.store.is_up(), "a folder that is gone is not an empty store");
+    assert!(fixture.upload(6, &batches(6, &[9]), 1 << 20).await.is_err() && !store.exists());
+    std::fs::rename(&moved, &store).unwrap();
+
+    for wrong in ["", "..", "/", "07/../.."] {
+        assert!(fixture.store.delete_prefix(wrong).await.is_err(), "{wrong}");
+    }
+    fixture.store.delete_prefix(&FOLDER.topic_id.simple().to_string()).await.unwrap();
+    assert!(fixture.store.is_up() && std::fs::read_dir(&store).unwrap().next().is_none());
+}

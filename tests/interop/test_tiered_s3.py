@@ -1,0 +1,130 @@
+"""Tiered storage against a server that speaks the S3 protocol (moto), also while that server refuses everything."""
+import logging
+import os
+import threading
+import time
+import urllib.request
+
+import pytest
+import servers
+from confluent_kafka import Consumer, Producer, TopicPartition
+from conftest import _await_cluster, _cluster
+from programs import eventually
+
+pytestmark = [pytest.mark.long, pytest.mark.ottla_only]
+
+MIB = 1 << 20
+TIERED = {"remote.storage.enable": "true", "local.retention.bytes": 1}
+
+
+class Store:
+    """The server, in this process. While `refuses` is set, it answers 503."""
+
+    def __init__(self):
+        import boto3
+        from moto.server import DomainDispatcherApplication, create_backend_app
+        from werkzeug.serving import make_server
+
+        logging.getLogger("werkzeug").setLevel(logging.ERROR)
+        self.refuses, self.requests = False, []
+        s3 = DomainDispatcherApplication(create_backend_app)
+
+        def application(request, start):
+            self.requests.append(request["REQUEST_METHOD"])
+            if not self.refuses:
+                return s3(request, start)
+            start("503 Slow Down", [("Content-Type", "application/xml")])
+            return [b"<Error><Code>SlowDown</Code></Error>"]
+
+        self.server = make_server("127.0.0.1", servers.free_ports(1)[0], application, threaded=True)
+        threading.Thread(target=self.server.serve_forever, daemon=True).start()
+        self.endpoint = f"http://127.0.0.1:{self.server.port}"
+        self.client = boto3.client("s3", "us-east-1", endpoint_url=self.endpoint, aws_access_key_id="a", aws_secret_access_key="b")
+        self.client.create_bucket(Bucket="records")
+
+    def sizes(self):
+        return [found["Size"] for found in self.client.list_objects_v2(Bucket="records", Prefix="cluster/").get("Contents", [])]
+
+
+@pytest.fixture
+def store():
+    store = Store()
+    yield store
+    store.server.shutdown()
+
+
+@pytest.fixture
+def cluster(pytestconfig, store, tmp_path):
+    keys = tmp_path / "credentials"
+    keys.write_text("[default]\naws_access_key_id = a\naws_secret_access_key = b\n")
+    properties = {
+        "remote.log.storage.system.enable": "true",
+        "ottla.tier.url": "s3://records/cluster",
+        "ottla.tier.endpoint": store.endpoint,
+        "ottla.tier.credentials.file": keys,
+        "remote.log.manager.task.interval.ms": 300,
+        "log.retention.check.interval.ms": 300,
+    }
+    with _cluster(pytestconfig, 3, **properties) as cluster:
+        _await_cluster(cluster)
+        yield cluster
+
+
+def produce(cluster, topic, count):
+    values = [os.urandom(100_000) for _ in range(count)]
+    failures = []
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True, "batch.num.messages": 1})
+    for value in values:
+        producer.produce(topic, value, partition=0, on_delivery=lambda error, _: error and failures.append(error))
+    assert producer.flush(120) == 0 and not failures
+    return values
+
+
+def consume(cluster, topic, offset, count, seconds=120):
+    consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": "unused", "auto.offset.reset": "error"})
+    consumer.assign([TopicPartition(topic, 0, offset)])
+    values, deadline = [], time.monotonic() + seconds
+    while len(values) < count and time.monotonic() < deadline:
+        if message := consumer.poll(0.5):
+            assert message.error() is None
+            values.append(message.value())
+    consumer.close()
+    return values
+
+
+def await_only_active_segments(cluster, topic):
+    eventually(90, "old segments leave all disks", lambda: all(len(cluster.files(topic, number=n)) == 1 for n in (1, 2, 3)))
+
+
+def test_a_large_segment_goes_up_in_pieces_and_is_deleted_with_its_topic(cluster, store):
+    topic = cluster.topic(**TIERED, **{"segment.bytes": 70 * MIB})
+    store.requests.clear()
+    values = produce(cluster, topic, 750)
+    await_only_active_segments(cluster, topic)
+    # Begin, two pieces, complete; and each follower looks for the object.
+    assert sorted(store.requests) == ["HEAD", "HEAD", "POST", "POST", "PUT", "PUT"]
+    assert [size // MIB for size in store.sizes()] == [69]
+    cluster.kill(cluster.leader(topic))
+    assert consume(cluster, topic, 0, len(values)) == values
+    admin = cluster.admin()
+    admin.delete_topics([topic])[topic].result(60)
+    eventually(90, "the objects are deleted", lambda: not store.sizes())
+
+
+def test_new_records_do_not_wait_for_a_store_that_is_down(cluster, store):
+    topic = cluster.topic(**TIERED, **{"segment.bytes": MIB})
+    old = produce(cluster, topic, 35)
+    await_only_active_segments(cluster, topic)
+    store.refuses = True
+    new = produce(cluster, topic, 35)
+    metrics = f"http://127.0.0.1:{cluster.http[cluster.leader(topic) - 1]}/metrics"
+    eventually(60, "the outage is reported", lambda: b"ottla_tier_store_up 0" in urllib.request.urlopen(metrics).read())
+    assert consume(cluster, topic, 35, 35) == new
+    assert consume(cluster, topic, 0, 1, seconds=3) == [], "it neither gets records nor skips them"
+    store.refuses = False
+    await_only_active_segments(cluster, topic)
+    assert consume(cluster, topic, 0, 70) == old + new
+    admin = cluster.admin()
+    for deleted in admin.delete_records([TopicPartition(topic, 0, 45)]).values():
+        deleted.result(60)
+    eventually(90, "only objects with later records are left", lambda: len(store.sizes()) == 2)
