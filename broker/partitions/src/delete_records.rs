@@ -1,4 +1,4 @@
-//! `DeleteRecords` for one partition: moves the start of this log first, then waits until the followers have moved theirs.
+//! `DeleteRecords` for one partition: moves the start of this log first, then waits until the followers that are up have moved theirs.
 
 use std::sync::Arc;
 
@@ -51,7 +51,7 @@ impl Partition {
             return Err(ErrorCode::OffsetOutOfRange);
         }
         self.move_log_start(state, target, wakes)?;
-        let low_watermark = state.machine.low_watermark();
+        let low_watermark = state.machine.live_low_watermark();
         if low_watermark < target {
             state.low_watermark_waits.push(LowWatermarkWait { offset: target, waiter: Arc::clone(waiter) });
         }
@@ -91,7 +91,7 @@ impl Partition {
         if !state.machine.is_leader() {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
-        Some(state.machine.low_watermark())
+        Some(state.machine.live_low_watermark())
             .filter(|low| *low >= target)
             .ok_or(ErrorCode::RequestTimedOut)
     }
@@ -100,7 +100,7 @@ impl Partition {
         if state.low_watermark_waits.is_empty() {
             return;
         }
-        let low_watermark = state.machine.low_watermark();
+        let low_watermark = state.machine.live_low_watermark();
         let (done, waiting) = std::mem::take(&mut state.low_watermark_waits)
             .into_iter()
             .partition(|wait| wait.offset <= low_watermark);

@@ -516,6 +516,7 @@ impl Partition {
         }
         self.step(&mut state, Input::Tick, &mut wakes);
         Self::release_acks(&mut state, &mut wakes);
+        Self::release_low_watermark(&mut state, &mut wakes);
         if is_lease_long_over(self.shared.grant.now()) {
             // Another leads by now, as far as this broker can know: producers are to look for it, and not to wait here until they
             // give up.

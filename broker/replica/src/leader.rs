@@ -32,6 +32,8 @@ pub struct FollowerView {
     pub last_fetch_ms: u64,
     /// Member of the committed ISR.
     pub in_isr: bool,
+    /// Its broker is up, and not shutting down.
+    pub is_eligible: bool,
 }
 
 /// Progress of a follower. It is not stored: a new leader learns it from the next fetches.
@@ -372,6 +374,7 @@ impl Leader {
             last_caught_up_ms: follower.last_caught_up_ms,
             last_fetch_ms: follower.last_fetch_ms,
             in_isr: self.isr.contains(&follower.broker),
+            is_eligible: follower.eligible,
         })
     }
 }

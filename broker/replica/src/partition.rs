@@ -602,7 +602,14 @@ impl PartitionMachine {
             .is_some_and(|leader| leader.followers.iter().any(|follower| follower.broker == broker))
     }
 
-    /// Least log start over the replicas: what `DeleteRecords` has reached everywhere.
+    /// The least log start of the replicas whose brokers are up. `DeleteRecords` waits for it, as in Kafka: a replica that comes back
+    /// moves its start with its first fetch.
+    pub fn live_low_watermark(&self) -> i64 {
+        let live = self.followers().filter(|follower| follower.in_isr || follower.is_eligible);
+        live.map(|follower| follower.log_start).fold(self.log_start, i64::min)
+    }
+
+    /// The least log start of all replicas: no future leader has records before it.
     pub fn low_watermark(&self) -> i64 {
         self.followers().map(|follower| follower.log_start).fold(self.log_start, i64::min)
     }

@@ -444,7 +444,24 @@ fn the_low_watermark_is_the_least_log_start() {
             Input::FollowerFetched { broker, broker_epoch: 70, fetch_offset: 100, log_start, eligible: true };
         step(&mut machine, at(3), input);
     }
-    assert_eq!(machine.low_watermark(), 20);
+    assert_eq!((machine.low_watermark(), machine.live_low_watermark()), (20, 20));
+}
+
+#[test]
+fn a_deletion_of_records_does_not_wait_for_a_broker_that_is_down() {
+    let mut machine = leader(&[1]);
+    step(&mut machine, at(2), Input::LogStartMoved { log_start: 40 });
+    let fetched = Input::FollowerFetched {
+        broker: 2,
+        broker_epoch: 70,
+        fetch_offset: 30,
+        log_start: 20,
+        eligible: true,
+    };
+    step(&mut machine, at(3), fetched);
+    assert_eq!(machine.live_low_watermark(), 20, "outside the ISR, but up");
+    step(&mut machine, at(4), Input::BrokerChanged { broker: 2, broker_epoch: 70, eligible: false });
+    assert_eq!((machine.low_watermark(), machine.live_low_watermark()), (-1, 40));
 }
 
 #[test]
