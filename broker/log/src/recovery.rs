@@ -340,8 +340,13 @@ impl Log {
 
     /// The latest usable snapshot up to an offset, and where it was taken. Without one, the state before the first record.
     fn latest_snapshot(&mut self, until: i64) -> Result<(ProducerState, i64), LogError> {
+        let first_on_disk = self.segments.first().map_or(0, Segment::base_offset);
         while let Some(at) = self.snapshots.partition_point(|offset| *offset <= until).checked_sub(1) {
             let offset = self.snapshots[at];
+            // The batches after it are deleted. A transaction that one of them has ended would stay open for ever.
+            if offset < first_on_disk {
+                break;
+            }
             let path = snapshot::path(&self.directory, offset);
             match snapshot::read(&path) {
                 Ok(state) => return Ok((state, offset)),

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::error::LogError;
-use crate::fs;
 use crate::log::Log;
 use crate::segment::Segment;
+use crate::{fs, snapshot};
 
 /// Segments that are about to be deleted.
 #[derive(Debug)]
@@ -23,8 +23,9 @@ pub struct DeletionTicket {
 }
 
 impl DeletionTicket {
-    /// Syncs the removal of the list of segments; to be called without the log's lock.
+    /// Syncs the removal of the list of segments, and the producer snapshot that replaces them; to be called without the log's lock.
     pub fn sync(&mut self) -> Result<(), LogError> {
+        fs::sync_path(&snapshot::path(&self.directory, self.first_left))?;
         fs::sync_names(&self.file, &self.directory)?;
         self.is_synced = true;
         Ok(())

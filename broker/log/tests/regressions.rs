@@ -363,3 +363,25 @@ fn every_batch_in_flight_is_known_after_a_restart() {
         assert_eq!(repeated(&mut log, 7), (false, end));
     }
 }
+
+/// A power failure can damage the snapshot at the start of the log, and leave an older one.
+#[test]
+fn a_transaction_whose_marker_was_deleted_stays_ended_after_a_crash() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut log = create(directory.path(), config());
+    log.append_as_leader(&mut transactional(9, 0, b"k", b"v"), 0, 5).unwrap();
+    log.roll().unwrap();
+    let older = files(directory.path(), "snapshot").remove(0);
+    let with_open_transaction = std::fs::read(&older).unwrap();
+    log.append_as_leader(&mut abort(9), 0, 5).unwrap();
+    log.roll().unwrap();
+    log.append_as_leader(&mut plain(1, 6), 0, 6).unwrap();
+    log.increment_log_start_offset(2).unwrap();
+    assert!(!log.delete_old_segments(6, 3).unwrap().is_empty());
+    drop(log);
+    for snapshot in files(directory.path(), "snapshot") {
+        std::fs::write(snapshot, "").unwrap();
+    }
+    std::fs::write(older, with_open_transaction).unwrap();
+    assert_eq!(open(directory.path(), OpenOptions::default()).last_stable_offset(3), 3);
+}
