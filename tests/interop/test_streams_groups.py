@@ -37,9 +37,11 @@ def stable(cluster, group, members):
 
 
 def write(cluster, topic, written):
+    """To each partition in turn. Left to itself, librdkafka sticks to one for a while, and may leave another empty."""
     sink = producer(cluster)
-    for line in written:
-        sink.produce(topic, line.encode())
+    partitions = len(sink.list_topics(topic, timeout=20).topics[topic].partitions)
+    for number, line in enumerate(written):
+        sink.produce(topic, line.encode(), partition=number % partitions)
     assert sink.flush(30) == 0
 
 
@@ -88,14 +90,17 @@ def test_streams_group_counts_words_and_the_tools_tell_of_it(one, tmp_path):
             assert f"cleanup.policy={'compact' if name.endswith('changelog') else 'delete'}" in described
         assert counting.stop() == 143
     eventually(MOVE_SECONDS_MAX, "the group is empty", lambda: rows(one, group, "--state")[0][-2:] == ["Empty", "0"])
+    # a refusal is only printed, with a good exit status
     told = groups(one, "--reset-offsets", "--group", group, "--input-topic", topics[0], "--to-earliest", "--execute")
     # GROUP TOPIC PARTITION NEW-OFFSET
     reset = [line.split()[1:] for line in told.splitlines() if line.split()[:1] == [group]]
-    assert sorted(reset) == [[topics[0], str(number), "0"] for number in range(3)]
+    assert sorted(reset) == [[topics[0], str(number), "0"] for number in range(3)], told
     groups(one, "--delete", "--group", group)
     assert group not in groups(one, "--list").split()
 
 
+# Three starts of Java and a whole session of the killed instance take over two minutes on a busy machine.
+@pytest.mark.timeout(400)
 def test_tasks_move_when_instances_come_and_go_and_the_coordinator_is_killed(three, tmp_path):
     """Every count of every word once and in order: nothing is counted twice or left out by who has the task next."""
     topics, group = (three.topic("move-lines", partitions=3), three.topic("move-counts", partitions=3)), group_name()
@@ -132,5 +137,11 @@ def test_members_are_told_of_a_source_topic_that_is_missing(one, tmp_path):
     with started(tmp_path, one, group, topics) as counting:
         # they wait for it for two heartbeats
         counting.await_said(f"MissingSourceTopicException: Missing source topics: Source topics {topics[0]} are missing.")
-        state = rows(one, group, "--state")
-        assert state and state[0][-2] == "NotReady", state
+
+        def is_not_ready():
+            state = rows(one, group, "--state")
+            assert state and state[0][-2] == "NotReady", state
+            return True
+
+        # the thread that failed leaves, and the group may be empty until the one that replaces it has joined
+        eventually(MOVE_SECONDS_MAX, "the group is not ready", is_not_ready)
