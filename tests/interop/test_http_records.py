@@ -207,9 +207,12 @@ def test_auto_commit_leaves_the_last_records_of_a_vanished_client_to_the_next(cl
     vanished = client.consumer(topic, topics=[topic])
     assert [eventually(lambda: client.poll(vanished, "max_bytes=1")) for _ in range(2)] == [[0], [1]]
     eventually(lambda: committed(cluster, topic, topic) == 1)
+    # The group is asked, because a call for the instance would keep it alive.
+    admin = cluster.admin()
+    eventually(lambda: not admin.describe_consumer_groups([topic])[topic].result(30).members)
+    assert client.code("GET", f"{vanished}/subscription") == 40403
     path = client.consumer(topic, topics=[topic])
     assert client.read(path, 4) == [1, 2, 3, 4]
-    assert client.code("GET", f"{vanished}/subscription") == 40403
     client.ok("DELETE", path)
     assert committed(cluster, topic, topic) == 5
 
