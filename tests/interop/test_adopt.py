@@ -101,6 +101,8 @@ def test_what_kafka_wrote_is_read_in_place(pytestconfig, how):
             librdkafka.produce(cluster.bootstrap, plain, bulk("adopt", 10), "none", idempotent=True)
             transact(cluster, transactional, [b"kept too"], True)
             assert values(cluster, idempotent, 101)[-1] == b"100"
+            # a commit is acknowledged before its marker is written
+            eventually(30, "the new transaction has ended", lambda: b"kept too" in values(cluster, transactional, 3))
             assert values(cluster, transactional, 3) == [b"kept", b"kept too"]
             # a second start finds the cluster, and the argument does nothing
             cluster.become(cluster.binary, signal.SIGTERM)

@@ -114,8 +114,9 @@ def test_connect_copies_a_file_through_a_killed_worker(one, tmp_path):
     topic, source, sink = one.topic("connect"), tmp_path / "source.txt", tmp_path / "sink.txt"
     append(source, range(LINES // 3))
     with Workers(one, tmp_path) as workers:
+        # a worker that is still starting may carry out a call that was given up; unlike a POST, a PUT can be repeated then
         created = lambda name, **config: eventually(
-            SETTLE_SECONDS_MAX, f"{name} is created", lambda: workers.call(0, "POST", "/connectors", {"name": name, "config": config})
+            SETTLE_SECONDS_MAX, f"{name} is created", lambda: workers.call(0, "PUT", f"/connectors/{name}/config", config)
         )
         created(
             "source",

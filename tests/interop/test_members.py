@@ -86,8 +86,9 @@ class Member(threading.Thread):
         while not self.ending:
             for message in self.consumer.consume(100, 0.1):
                 if message.error() is None:
-                    self.seen.append((message.partition(), message.offset()))
+                    # in this order: once a test has seen all records, it begins a rebalance, which could refuse the commit
                     self.consumer.commit(message, asynchronous=False)
+                    self.seen.append((message.partition(), message.offset()))
                 elif message.error().fatal():
                     self.failure = message.error()
                     return
@@ -98,9 +99,13 @@ class Member(threading.Thread):
         self.consumer.close()
 
 
+# With librdkafka's own three seconds between heartbeats, a stall of three more would end so short a session.
+SHORT_SESSION = {"session.timeout.ms": 6000, "heartbeat.interval.ms": 500}
+
+
 @pytest.mark.parametrize("settings", [
-    {"group.protocol": "classic", "partition.assignment.strategy": "cooperative-sticky", "session.timeout.ms": 6000},
-    {"group.protocol": "classic", "partition.assignment.strategy": "roundrobin", "session.timeout.ms": 6000},
+    {"group.protocol": "classic", "partition.assignment.strategy": "cooperative-sticky", **SHORT_SESSION},
+    {"group.protocol": "classic", "partition.assignment.strategy": "roundrobin", **SHORT_SESSION},
     {"group.protocol": "consumer"},
     {"group.protocol": "consumer", "group.remote.assignor": "range"},
 ], ids=["cooperative", "round-robin", "uniform", "server-range"])

@@ -6,6 +6,7 @@ import socket
 import struct
 import subprocess
 import time
+import urllib.request
 import uuid
 
 import pytest
@@ -15,6 +16,7 @@ from kafka.record import MemoryRecordsBuilder
 
 import servers
 from conftest import Nodes, _await_cluster
+from programs import eventually
 from registries import Registry, kill_the_leader, leader_of_schemas, record
 
 SHORT_LEASES = {"broker.session.timeout.ms": 3000, "broker.heartbeat.interval.ms": 500}
@@ -120,6 +122,9 @@ def test_all_nodes_agree_after_an_unclean_election(cluster):
         assert time.monotonic() < deadline
         admin.elect_leaders(ElectionType.UNCLEAN, [TopicPartition("_schemas", 0)]).exception(30)
     cluster.nodes[1].wait().register("new", record("C"))
+    # A node that has long been without a leader answers with what it has, until it has found the next one.
+    metrics = f"http://127.0.0.1:{cluster.http[2]}/metrics"
+    eventually(60, "node 3 follows again", lambda: b"\nottla_registry_behind 0\n" in urllib.request.urlopen(metrics, timeout=30).read())
     assert [node.ok("GET", "/subjects") for node in cluster.nodes[1:]] == [["kept", "new"]] * 2
 
 
