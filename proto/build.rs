@@ -2,8 +2,13 @@
 
 use std::path::PathBuf;
 
-const FILES: [&str; 4] =
-    ["ottla/metadata.proto", "ottla/controller.proto", "ottla/raft.proto", "ottla/admin.proto"];
+const FILES: [&str; 5] = [
+    "ottla/metadata.proto",
+    "ottla/controller.proto",
+    "ottla/raft.proto",
+    "ottla/admin.proto",
+    "ottla/take_over.proto",
+];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=ottla");

@@ -7,8 +7,8 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::command::{
-    acl, apply, broker, cluster, completion, config, consume, debug, dev, doctor, feature, group, log, man,
-    metadata, partition, perf, produce, producer, quorum, quota, schema, server, tier, token, topic,
+    acl, adopt, apply, broker, cluster, completion, config, consume, debug, dev, doctor, feature, group, log,
+    man, metadata, partition, perf, produce, producer, quorum, quota, schema, server, tier, token, topic,
     transaction, user, verify,
 };
 use crate::output::Format;
@@ -80,6 +80,9 @@ pub(crate) enum Command {
     Dev(dev::Dev),
     /// Run one node
     Server(server::Server),
+    /// Prepare or undo the take-over of Apache Kafka's disks
+    #[command(subcommand)]
+    Adopt(adopt::Adopt),
     /// Create, inspect, change and delete topics
     #[command(subcommand)]
     Topic(topic::Topic),

@@ -33,7 +33,7 @@ mod types;
 pub use controller::{Controller, ControllerOptions, StartError};
 pub use identity::{IdentityError, owner_of};
 pub use leadership::Leader;
-pub use network::MESSAGE_BYTES_MAX;
+pub use network::{MESSAGE_BYTES_MAX, channel};
 pub use store::StoreError;
 
 /// Milliseconds since the epoch.

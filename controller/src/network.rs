@@ -47,7 +47,7 @@ const ENTRIES_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) type AddressError = tonic::transport::Error;
 
 /// A channel to `host:port` that connects when used, and again when broken; the name is resolved each time.
-pub(crate) fn channel(dial: &Dial, address: &str) -> Result<Channel, AddressError> {
+pub fn channel(dial: &Dial, address: &str) -> Result<Channel, AddressError> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?
         .connect_timeout(CONNECT_TIMEOUT)
         .tcp_nodelay(true)

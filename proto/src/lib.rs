@@ -6,6 +6,7 @@
 //! | `ottla.controller.v1` | brokers, to talk to controllers | `ottla/controller.proto` |
 //! | `ottla.raft.v1` | controllers, to talk to each other | `ottla/raft.proto` |
 //! | `ottla.admin.v1` | the `ottla` command, to talk to any node | `ottla/admin.proto` |
+//! | `ottla.take_over.v1` | nodes that take over a Kafka cluster, to talk to controllers | `ottla/take_over.proto` |
 #![allow(missing_docs, reason = "generated code; the .proto files carry the documentation")]
 #![allow(clippy::pedantic, clippy::allow_attributes_without_reason, reason = "generated code")]
 
@@ -32,6 +33,11 @@ pub mod ottla {
             tonic::include_proto!("ottla.admin.v1");
         }
     }
+    pub mod take_over {
+        pub mod v1 {
+            tonic::include_proto!("ottla.take_over.v1");
+        }
+    }
 }
 
 pub mod transport;
@@ -51,6 +57,8 @@ pub use ottla::controller::v1 as controller;
 pub use ottla::metadata::v1 as metadata;
 /// Controllers among themselves.
 pub use ottla::raft::v1 as raft;
+/// Nodes that take over the disks of a Kafka cluster.
+pub use ottla::take_over::v1 as take_over;
 
 /// All descriptors, for gRPC reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptor.bin"));

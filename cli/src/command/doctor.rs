@@ -48,8 +48,7 @@ impl Doctor {
     fn load(&self) -> anyhow::Result<Option<(Option<NodeConfig>, node_config::Findings)>> {
         let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
         let text = match &self.config {
-            Some(file) => std::fs::read_to_string(file)
-                .map_err(|error| Failure::usage(format!("cannot read {}: {error}", file.display())))?,
+            Some(file) => node_config::read_file(file)?,
             None if is_set("OTTLA_PROCESS_ROLES") => String::new(),
             None if self.set.is_empty() => return Ok(None),
             None => {

@@ -1,6 +1,7 @@
 //! One file for each command word.
 
 pub(crate) mod acl;
+pub(crate) mod adopt;
 pub(crate) mod apply;
 pub(crate) mod broker;
 pub(crate) mod cluster;
@@ -53,6 +54,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
     match arguments.command {
         Command::Dev(dev) => dev.run(output),
         Command::Server(server) => server.run(),
+        Command::Adopt(adopt) => adopt.run(output),
         Command::Topic(topic) => with_session(&global, async |session| topic.run(&session).await),
         Command::Produce(produce) => with_session(&global, async |session| produce.run(&session).await),
         Command::Consume(consume) => with_session(&global, async |session| consume.run(&session).await),

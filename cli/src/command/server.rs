@@ -14,7 +14,7 @@ use crate::node_config::{self, Findings, LogFormat, NodeConfig, Origin, Problem}
 use crate::parse;
 use crate::scram::FirstUser;
 use crate::secret_files::secret_files;
-use crate::server::adopt::Beginning;
+use crate::server::adopt::{self, Beginning};
 use crate::server::claims::{self, Claims};
 use crate::server::node::Node;
 use crate::server::ports::Ports;
@@ -47,8 +47,8 @@ pub(crate) struct Server {
     /// can read the command line
     #[arg(long, env = "OTTLA_BOOTSTRAP_USER_FILE", hide_env_values = true, value_name = "FILE")]
     bootstrap_user_file: Option<PathBuf>,
-    /// Start a new single-node cluster from the Apache Kafka data in log.dirs: topics, records, settings, groups, users, ACLs
-    /// and quotas. Stop Kafka and back up its disks first. Has no effect on an existing cluster
+    /// Take over the Apache Kafka data on this node's disks: topics, records, settings, groups, users, ACLs and quotas. First
+    /// stop Kafka and snapshot its disks, then start all its nodes with this option. Has no effect on an existing cluster
     #[arg(long)]
     adopt: bool,
 }
@@ -101,6 +101,7 @@ impl Server {
         }
         let mut first = Beginning::from(self.first_records()?);
         match claims::look(&config, self.adopt)? {
+            Claims::Clear if self.adopt && config.roles.controller => first.recall(&config)?,
             Claims::Clear => {}
             Claims::TakeOver => first.adopt(&config)?,
             Claims::Lost(cluster) => first.disks_of = Some(cluster),
@@ -131,10 +132,12 @@ impl Server {
     /// Before anything is touched: all problems, each on its line.
     fn load(&self) -> anyhow::Result<(NodeConfig, Findings)> {
         let text = match &self.config {
-            Some(file) => std::fs::read_to_string(file)
-                .map_err(|error| Failure::usage(format!("cannot read {}: {error}", file.display())))?,
+            Some(file) => node_config::read_file(file)?,
             None => String::new(),
         };
+        if self.adopt {
+            adopt::refuse_zookeeper_file(&text)?;
+        }
         let (config, findings) = NodeConfig::load(&text, node_config::environment(), &self.set);
         match config {
             Some(config) => Ok((config, findings)),

@@ -27,6 +27,7 @@ use self::network::Network;
 use self::settings::Settings;
 pub(crate) use self::settings::{Findings, Origin, Problem};
 pub(crate) use self::trust::{NodeSecret, SecretSource};
+use crate::failure::Failure;
 
 /// What a node is.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -176,6 +177,12 @@ impl NodeConfig {
             properties: Arc::new(properties),
         })
     }
+}
+
+/// The text of a property file.
+pub(crate) fn read_file(file: &Path) -> Result<String, Failure> {
+    std::fs::read_to_string(file)
+        .map_err(|error| Failure::usage(format!("cannot read {}: {error}", file.display())))
 }
 
 /// The process's environment. A variable that is no text cannot be one of ours.

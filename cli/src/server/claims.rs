@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use ottla_controller::IdentityError;
 use ottla_log::directory::{self, Kind, Owner};
 
-use super::adopt;
+use super::adopt::{self, progress};
 use crate::failure::Failure;
 use crate::node_config::NodeConfig;
 
@@ -23,13 +23,23 @@ pub(crate) enum Claims {
 
 /// Looks at every directory, and refuses what cannot go well. `adopts`: the start was asked to take over Kafka's disks.
 pub(crate) fn look(config: &NodeConfig, adopts: bool) -> anyhow::Result<Claims> {
+    refuse_doubles(config)?;
+    refuse_used(config, adopts)?;
+    look_at_owners(config, adopts)
+}
+
+/// Refuses directories of another node or of several clusters.
+pub(crate) fn refuse_others(config: &NodeConfig) -> anyhow::Result<()> {
+    clusters(config, true).map(drop)
+}
+
+/// The cluster of the controller's metadata and the cluster of the other directories, where they have one.
+fn clusters(config: &NodeConfig, adopts: bool) -> anyhow::Result<(Option<String>, Option<String>)> {
     let own = config.node_id;
     let belongs_to = |path: &Path, owner: i32| {
         Failure::new(format!("{} belongs to node {owner}, but this is node {own}", path.display()))
             .hint(format!("set node.id={owner}, or use other directories in log.dirs"))
     };
-    refuse_doubles(config)?;
-    refuse_used(config, adopts)?;
     let metadata = match ottla_controller::owner_of(&config.metadata_dir) {
         // A broker can do without this disk.
         Err(IdentityError::Io(..)) if !config.roles.controller => None,
@@ -38,8 +48,12 @@ pub(crate) fn look(config: &NodeConfig, adopts: bool) -> anyhow::Result<Claims> 
     if let Some((owner, _)) = metadata.as_ref().filter(|(owner, _)| *owner != own) {
         return Err(belongs_to(&config.metadata_dir, *owner).into());
     }
-    let owners = owners(config)?;
+    let mut owners = owners(config)?;
     refuse_copies(&owners)?;
+    // Kafka's metadata log may be outside log.dirs.
+    if let Some(base) = config.metadata_dir.parent().filter(|_| adopts) {
+        owners.extend(directory::read_owner(base).ok().flatten().map(|owner| (base.to_owned(), owner)));
+    }
     if let Some((path, owner)) = owners.iter().find(|(_, owner)| owner.node_id != own) {
         return Err(belongs_to(path, owner.node_id).into());
     }
@@ -59,7 +73,13 @@ pub(crate) fn look(config: &NodeConfig, adopts: bool) -> anyhow::Result<Claims> 
     }
     let cluster = first.map(|(_, owner)| owner.cluster_id.clone());
     let known = metadata.map(|(_, cluster)| cluster).filter(|cluster| !cluster.is_empty());
-    let is_cut_short = adopt::was_cut_short(&config.metadata_dir);
+    Ok((known, cluster))
+}
+
+/// As [`look`], for directories that may be in use.
+pub(crate) fn look_at_owners(config: &NodeConfig, adopts: bool) -> anyhow::Result<Claims> {
+    let (known, cluster) = clusters(config, adopts)?;
+    let is_cut_short = progress::was_cut_short(&config.metadata_dir);
     if let (Some(known), Some(cluster)) = (&known, &cluster)
         && known != cluster
     {
@@ -76,7 +96,9 @@ pub(crate) fn look(config: &NodeConfig, adopts: bool) -> anyhow::Result<Claims> 
         let text = "the previous start was interrupted while the node was taking over Kafka's data";
         return Err(Failure::new(text).hint("start with --adopt again to continue").into());
     }
-    if known.is_some() && !is_cut_short {
+    // A broker without a controller has no metadata of its own, only the agreement.
+    let is_taken_over = !config.roles.controller && progress::has_agreed(&config.metadata_dir);
+    if (known.is_some() || is_taken_over) && !is_cut_short {
         return Ok(Claims::Clear);
     }
     if adopts {
@@ -116,9 +138,9 @@ fn of_kafka(config: &NodeConfig, log: &Path, cluster: &str) -> Failure {
             .to_owned()
     } else {
         format!(
-            "--adopt can take over Kafka's data only in a single-node cluster, which other nodes can join \
-             later (docs/migrating.md). For a new node, use empty directories in log.dirs. If this node has \
-             already taken over Kafka's data and has lost its metadata, move {} to another location",
+            "to take over Kafka's cluster, start all its nodes with --adopt (docs/migrating.md). For a new \
+             node, use empty directories in log.dirs. If this node has already taken over Kafka's data and has \
+             lost its metadata, move {} to another location",
             log.display()
         )
     })
@@ -203,9 +225,19 @@ fn refuse_other_place(config: &NodeConfig) -> Result<(), Failure> {
     Err(Failure::new(text).hint(format!("set metadata.log.dir={}", path.display())))
 }
 
+/// A directory of this node that Kafka or Ottla is using, and the process in words.
+pub(crate) fn user_of_disks(config: &NodeConfig) -> Option<(PathBuf, String)> {
+    first_user(&config.log_dirs).or_else(|| first_user(config.metadata_dir.ancestors().take(2)))
+}
+
+fn first_user(paths: impl IntoIterator<Item = impl AsRef<Path>>) -> Option<(PathBuf, String)> {
+    paths.into_iter().find_map(|path| Some((path.as_ref().to_owned(), directory::user_of(path.as_ref())?)))
+}
+
 /// Two servers on one disk would ruin it.
-fn refuse_used(config: &NodeConfig, adopts: bool) -> Result<(), Failure> {
-    let used = config.log_dirs.iter().find_map(|path| Some((path, directory::user_of(path)?)));
+pub(super) fn refuse_used(config: &NodeConfig, adopts: bool) -> Result<(), Failure> {
+    let used =
+        first_user(&config.log_dirs).or_else(|| first_user(config.metadata_dir.parent().filter(|_| adopts)));
     let Some((path, user)) = used else { return Ok(()) };
     let hint =
         if adopts { "stop Kafka first" } else { "stop that process, or use other directories in log.dirs" };
@@ -279,9 +311,11 @@ mod tests {
         let refusal = disks.look(&[], false).unwrap_err();
         assert!(refusal.contains("Apache Kafka") && refusal.contains("ottla server --adopt"), "{refusal}");
         assert_eq!(disks.look(&[], true), Ok(Claims::TakeOver));
-        let refusal =
-            disks.look(&[("process.roles", "broker"), ("controller.quorum.voters", "9@h:1")], false);
-        assert!(refusal.unwrap_err().contains("single-node cluster"));
+        let broker = [("process.roles", "broker"), ("controller.quorum.voters", "9@h:1")];
+        let refusal = disks.look(&broker, false);
+        assert!(refusal.unwrap_err().contains("start all its nodes with --adopt"));
+        disks.make("a/__cluster_metadata/kafka-agreement", "");
+        assert_eq!(disks.look(&broker, false), Ok(Claims::Clear));
         // Once it has metadata of its own, both start.
         disks.make("a/__cluster_metadata/raft-identity", &IDENTITY.replace("CLUSTER", "abc"));
         assert_eq!((disks.look(&[], false), disks.look(&[], true)), (Ok(Claims::Clear), Ok(Claims::Clear)));

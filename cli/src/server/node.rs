@@ -1,12 +1,14 @@
 //! Starts and stops a node.
 //!
 //! To start, it binds all ports and checks the settings first, because most errors are there and nothing has happened yet. Then
-//! it starts the controller and the gRPC server, because the broker registers through them, and the broker last.
+//! it starts the controller and the gRPC server, because the broker registers through them, and the broker last. A node that
+//! takes over a Kafka cluster first waits until all nodes agree on what it begins with.
 //!
 //! To stop, it begins with the schema registry and the REST API, which need the broker. The broker is next, because it needs the quorum
 //! to move its leaders. Then the controller hands over its leadership. gRPC and the HTTP port stop last.
 
 use std::net::SocketAddr;
+use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -31,7 +33,8 @@ use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 use uuid::Uuid;
 
-use super::adopt::{self, Beginning};
+use super::adopt::roll_call::{self, RollCall};
+use super::adopt::{Beginning, progress};
 use super::client_ports::ClientPorts;
 use super::grpc_port::GrpcPort;
 use super::options::{self, Shared};
@@ -118,7 +121,8 @@ impl Node {
             doors,
         };
         let first = first.into();
-        let adopts = first.adopts;
+        // One of several nodes must keep what it has promised the others.
+        let adopts = first.adopts && first.report.is_none();
         let started = node.start_roles(config, ports, shared, first).await;
         match started {
             Ok(()) => Ok(node),
@@ -129,7 +133,7 @@ impl Node {
                 node.shut_down().await;
                 if adopts
                     && lock.is_some()
-                    && let Err(error) = on_disk(config, adopt::undo).await
+                    && let Err(error) = on_disk(config, progress::undo).await
                 {
                     tracing::warn!("{error:#}");
                 }
@@ -144,7 +148,7 @@ impl Node {
         config: &NodeConfig,
         ports: Ports,
         shared: Shared,
-        first: Beginning,
+        mut first: Beginning,
     ) -> anyhow::Result<()> {
         options::limit_memory(&config.properties);
         if config.roles.broker {
@@ -177,12 +181,23 @@ impl Node {
         if let Some(listener) = ports.http {
             self.serve_http(config, listener, &shared, Arc::clone(&console), https.clone())?;
         }
-        let mut routes = RoutesBuilder::from(admin.routes());
+        if first.report.is_some() {
+            first = self.agree(config, first, ports.grpc.as_ref(), &admin, &shared).await?;
+        }
+        let adopts = first.adopts;
         if config.roles.controller {
             refuse_strangers(config, &shared.controller).await?;
+        }
+        if config.roles.controller || adopts {
             self.lock = Some(lock(config).await?);
-            let first = on_disk(config, move |path| first.begin(path).map(|()| first)).await?;
+            first = on_disk(config, move |path| first.begin(path).map(|()| first)).await?;
+        }
+        let mut routes = RoutesBuilder::from(admin.routes());
+        if config.roles.controller {
             let (gate, dial) = (node_gate(&admin, &self.nodes), self.security.dial(&shared.control));
+            if let Some(agreement) = first.agreement {
+                RollCall::Closed(agreement).add_to(&mut routes, gate.clone());
+            }
             let options = ControllerOptions {
                 first_records: first.records,
                 cluster_id: first.cluster_id,
@@ -204,12 +219,15 @@ impl Node {
         let Some(broker) = broker else {
             self.follow(&shared);
             self.claim_later(config);
+            if adopts {
+                self.end_take_over_later(config);
+            }
             return Ok(());
         };
         let broker = broker.register().await.map_err(|error| self.explain(error))?;
-        if config.roles.controller {
+        if adopts {
             // Before the first log is opened: as long as the marker is there, the disks can be Kafka's again.
-            on_disk(config, adopt::end).await?;
+            on_disk(config, progress::end).await?;
         }
         let broker = broker.start().await?;
         // Nobody else sets it.
@@ -221,6 +239,64 @@ impl Node {
             self.client_ports.serve(port, broker, console.login(), https.clone())?;
         }
         Ok(())
+    }
+
+    /// Gets what the nodes of Kafka's cluster agree on, from this node's disk or from a controller. Writes nothing.
+    async fn agree(
+        &mut self,
+        config: &NodeConfig,
+        mut first: Beginning,
+        grpc: Option<&TcpListener>,
+        admin: &AdminService,
+        shared: &Shared,
+    ) -> anyhow::Result<Beginning> {
+        let report = first.report.take().unwrap_or_default();
+        let agreement = match first.agreement.take() {
+            Some(stored) => stored,
+            None => {
+                let stop = self.stop.child_token();
+                let _until_agreed = stop.clone().drop_guard();
+                let deciding = RollCall::open(&report).zip(grpc);
+                let decides = deciding.is_some();
+                if let Some((service, listener)) = deciding {
+                    let mut routes = RoutesBuilder::default();
+                    service.add_to(&mut routes, node_gate(admin, &self.nodes));
+                    // The port stays bound for the server that follows this one.
+                    let socket = std::net::TcpListener::from(listener.as_fd().try_clone_to_owned()?);
+                    let _control = shared.control.enter();
+                    self.serve_routes(TcpListener::from_std(socket)?, routes.routes(), admin.clone(), stop)?;
+                }
+                let dial = self.security.dial(&shared.control);
+                let agreed = roll_call::report(config, &report, &dial, &shared.status).await;
+                if agreed.is_err() && decides {
+                    tokio::time::sleep(roll_call::REFUSAL_LINGER).await;
+                }
+                Arc::new(agreed?)
+            }
+        };
+        let config = config.clone();
+        let agreed = tokio::task::spawn_blocking(move || first.agree(&config, agreement).map(|()| first));
+        agreed.await.context("startup was interrupted")?
+    }
+
+    /// A controller without a broker needs Kafka's metadata until the new cluster has committed it.
+    fn end_take_over_later(&mut self, config: &NodeConfig) {
+        let Some(controller) = self.controller.clone() else { return };
+        let (config, stop) = (config.clone(), self.stop.clone());
+        self.tasks.push(tokio::spawn(async move {
+            let mut applied = controller.watch_applied();
+            let begun = async {
+                while controller.image().cluster_id().is_empty() {
+                    applied.changed().await.ok()?;
+                }
+                Some(())
+            };
+            if stop.run_until_cancelled(begun).await.flatten().is_some()
+                && let Err(error) = on_disk(&config, progress::end).await
+            {
+                tracing::warn!("the next start needs --adopt again: {error:#}");
+            }
+        }));
     }
 
     /// Tells a broker that could not register which controllers it waited for.
@@ -288,12 +364,24 @@ impl Node {
             .build_v1()
             .context("gRPC reflection is not available")?;
         let routes = routes.add_service(health).add_service(reflection);
-        let port = GrpcPort { routes, admin, nodes: self.nodes.clone(), stop: self.stop.clone() };
         let _control = control.enter();
         self.tasks.push(tokio::spawn(self.security.clone().keep_fresh(self.stop.clone())));
-        let serving = port.serve(self.security.incoming(listener, self.stop.clone()));
-        self.tasks.extend(serving.context("cannot start the thread for gRPC clients")?);
+        self.serve_routes(listener, routes, admin, self.stop.clone())?;
         self.health = Some(reporter);
+        Ok(())
+    }
+
+    /// Call this on the control threads.
+    fn serve_routes(
+        &mut self,
+        listener: TcpListener,
+        routes: Routes,
+        admin: AdminService,
+        stop: CancellationToken,
+    ) -> anyhow::Result<()> {
+        let incoming = self.security.incoming(listener, stop.clone());
+        let serving = GrpcPort { routes, admin, nodes: self.nodes.clone(), stop }.serve(incoming);
+        self.tasks.extend(serving.context("cannot start the thread for gRPC clients")?);
         Ok(())
     }
 

@@ -20,6 +20,7 @@ mod share_groups;
 mod strangers;
 mod streams_groups;
 mod take_over;
+mod take_over_cluster;
 mod tiered_storage;
 mod tls;
 mod topics;

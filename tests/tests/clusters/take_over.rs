@@ -9,18 +9,18 @@ use ottla_tests::{Cluster, eventually};
 use ottla_wire::records::{BatchBuilder, BatchOptions};
 
 const KAFKA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../cli/src/server/adopt/testdata");
-const METADATA_LOG: &str = "__cluster_metadata-0";
+pub(crate) const METADATA_LOG: &str = "__cluster_metadata-0";
 /// Kept for ever, and for a year, by Kafka's settings.
 const LEDGER: (&str, &str, i32) = ("ledger", "h39tFpxYSg6YbsfFTed0fQ", 1);
 const ORDERS: (&str, &str, i32) = ("orders", "eKeA63rHR9mVtHZIg2jLGg", 4);
 const OTHERS: [(&str, &str, i32); 2] =
     [("_schemas", "AI0syRuzSB6Dtq9W8APNQw", 1), ("later", "MG8jEK41QBuMvXsLdvW7Ww", 2)];
-const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 const RECORDS: usize = 10;
 const DAY_MS: i64 = 86_400_000;
 
 /// Files below a directory.
-fn files(root: &Path) -> Vec<PathBuf> {
+pub(crate) fn files(root: &Path) -> Vec<PathBuf> {
     let mut files = vec![root.to_owned()];
     let mut at = 0;
     while let Some(path) = files.get(at).cloned() {
@@ -66,7 +66,7 @@ fn left_by_kafka() -> Cluster {
     cluster
 }
 
-fn count(cluster: &Cluster, topic: &str) -> usize {
+pub(crate) fn count(cluster: &Cluster, topic: &str) -> usize {
     let read = cluster.ottla(&["consume", topic, "--from", "beginning", "--exit-at-end", "--format", "%v\n"]);
     read.unwrap().ok().unwrap().stdout.lines().count()
 }

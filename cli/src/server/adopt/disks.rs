@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use ottla_log::directory::{self, Kind};
-use ottla_metadata::kafka::KafkaPartition;
+use ottla_log::directory::{self, FoundDirectory, Kind};
+use ottla_metadata::kafka::{KafkaPartition, names_directory, where_is_the_directory};
 use uuid::Uuid;
 
 use crate::failure::Failure;
@@ -30,8 +30,10 @@ pub(super) struct Found {
     pub(super) cluster_id: String,
     /// By topic and partition. There is more than one of a topic that was deleted and made again, until Kafka has cleared up.
     places: BTreeMap<(String, i32), Vec<Place>>,
-    /// Ids of the log directories.
-    directories: Vec<Uuid>,
+    /// The log directories with their ids.
+    pub(super) directories: Vec<(PathBuf, Uuid)>,
+    /// Copies that Kafka was making in another log directory.
+    moving: Vec<FoundDirectory>,
     /// Log directories in which nobody has written anything: a disk that is not mounted looks like this.
     blank: Vec<PathBuf>,
 }
@@ -56,12 +58,28 @@ impl Found {
                 .hint("set log.dirs to Kafka's log directories; to start a new, empty cluster, omit --adopt")
                 .into());
         }
+        // Kafka renames the old directory first and the copy second. A broker would delete both.
+        let is_only_copy =
+            |copy: &&FoundDirectory| !found.places.contains_key(&(copy.topic.clone(), copy.partition));
+        if let Some(copy) = found.moving.iter().find(is_only_copy) {
+            let text = format!("Kafka stopped while it was moving a replica to {}", copy.path.display());
+            return Err(Failure::new(text)
+                .hint("start Kafka, let it finish the move, and stop it again")
+                .into());
+        }
         Ok(found)
     }
 
+    /// Paths of the log directories in which nobody has written anything.
+    pub(super) fn blank(&self) -> Vec<String> {
+        self.blank.iter().map(|path| path.display().to_string()).collect()
+    }
+
     pub(super) fn add(&mut self, path: &Path, directory_id: Uuid) -> anyhow::Result<()> {
-        self.directories.push(directory_id);
-        for found in directory::scan(path)?.into_iter().filter(|found| found.kind == Kind::Partition) {
+        self.directories.push((path.to_owned(), directory_id));
+        let all = directory::scan(path)?;
+        self.moving.extend(all.iter().filter(|found| found.kind == Kind::Future).cloned());
+        for found in all.into_iter().filter(|found| found.kind == Kind::Partition) {
             let id = directory::read_topic_id(&found.path)?;
             if id.is_none() && has_records(&found.path)? {
                 let text = format!(
@@ -121,20 +139,14 @@ impl Found {
             ));
         }
         let directory = known.directory_on(node_id);
-        // The first few ids name no directory: not assigned, lost, being moved.
-        let is_named = directory.as_u128() > 2;
+        let is_elsewhere = || self.directories.iter().all(|(_, id)| *id != directory);
         let is_missing = place.is_none()
-            && if is_named { !self.directories.contains(&directory) } else { !self.blank.is_empty() };
+            && if names_directory(directory) { is_elsewhere() } else { !self.blank.is_empty() };
         if is_missing {
             let text = format!(
                 "partition {partition} of topic {topic} is in a directory that is not listed in log.dirs"
             );
-            let blank: Vec<_> = self.blank.iter().map(|path| path.display().to_string()).collect();
-            return Err(Failure::new(text).hint(if blank.is_empty() {
-                "add all of Kafka's log directories to log.dirs".to_owned()
-            } else {
-                format!("{} is empty: is its disk mounted?", blank.join(", "))
-            }));
+            return Err(Failure::new(text).hint(where_is_the_directory(&self.blank())));
         }
         Ok(())
     }
@@ -166,7 +178,7 @@ impl Found {
 
 fn elsewhere(topic: &str, partition: i32) -> Failure {
     Failure::new(format!("partition {partition} of topic {topic} is not in log.dirs"))
-        .hint("first, move all partitions to this broker with kafka-reassign-partitions.sh")
+        .hint("take over all nodes together, with Kafka's controller.quorum.voters (docs/migrating.md)")
 }
 
 fn twice(path: &Path) -> Failure {

@@ -4,7 +4,7 @@
 //! too. Because this is not certain, it counts as a doubt. After any other damage, nothing in the log is trusted.
 
 use std::fs::File;
-use std::io::{BufReader, ErrorKind, Read};
+use std::io::{BufReader, ErrorKind, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -38,6 +38,8 @@ pub(super) enum ReadError {
     Unreadable(String),
     /// It holds something that is not known here.
     Newer(String),
+    /// ZooKeeper still has a part of the metadata.
+    Migrating,
 }
 
 /// Kafka's metadata log of this node, if there is one.
@@ -60,19 +62,19 @@ pub(super) fn read(config: &NodeConfig) -> Result<MetadataLog, ReadError> {
 pub(super) fn read_directory(directory: &Path) -> Result<MetadataLog, ReadError> {
     let files = Files::list(directory)?;
     let mut reader = KafkaLogReader::default();
-    if let Some((end_offset, path)) = &files.snapshot {
-        let mut batches = Batches::open(path)?;
+    if let Some(((end_offset, last_epoch), path)) = &files.snapshot {
+        let mut batches = Batches::open_at(path, 0).map_err(unreadable(path))?;
         while let Some(batch) = batches.next().map_err(|broken| broken.into_error(path))? {
             reader.snapshot_batch(&batch).map_err(|error| refused(path, &error))?;
         }
-        reader.end_snapshot(*end_offset).map_err(|error| refused(path, &error))?;
+        reader.end_snapshot(*end_offset, *last_epoch).map_err(|error| refused(path, &error))?;
     }
     let mut doubts = Vec::new();
     let first = files.segments.iter().rposition(|(base, _)| *base <= reader.next_offset()).unwrap_or(0);
     let segments = files.segments.get(first..).unwrap_or_default();
     for (at, (_, path)) in segments.iter().enumerate() {
         let is_last = at + 1 == segments.len();
-        let mut batches = Batches::open(path)?;
+        let mut batches = Batches::open_at(path, 0).map_err(unreadable(path))?;
         loop {
             match batches.next() {
                 Ok(Some(batch)) => reader.log_batch(&batch).map_err(|error| refused(path, &error))?,
@@ -90,6 +92,9 @@ pub(super) fn read_directory(directory: &Path) -> Result<MetadataLog, ReadError>
         }
     }
     let mut content = reader.finish();
+    if content.metadata.uses_zookeeper() {
+        return Err(ReadError::Migrating);
+    }
     if content.voters.is_none() {
         content.voters = voters(directory);
     }
@@ -108,8 +113,8 @@ fn unreadable(path: &Path) -> impl FnOnce(std::io::Error) -> ReadError {
 /// The files that count.
 #[derive(Debug, Default)]
 struct Files {
-    /// The newest snapshot: its file, and the offset at which the log continues.
-    snapshot: Option<(i64, PathBuf)>,
+    /// The newest snapshot: the offset at which the log continues, the epoch before it, and its file.
+    snapshot: Option<((i64, i32), PathBuf)>,
     /// By their first offset.
     segments: Vec<(i64, PathBuf)>,
 }
@@ -127,13 +132,13 @@ impl Files {
                 Some("checkpoint") => {
                     let offset_and_epoch =
                         stem.split_once('-').and_then(|(a, b)| Some((a.parse().ok()?, b.parse().ok()?)));
-                    snapshots.extend(offset_and_epoch.map(|key: (i64, i64)| (key, path.clone())));
+                    snapshots.extend(offset_and_epoch.map(|key: (i64, i32)| (key, path.clone())));
                 }
                 _ => {}
             }
         }
         files.segments.sort();
-        files.snapshot = snapshots.into_iter().max().map(|((offset, _), path)| (offset, path));
+        files.snapshot = snapshots.into_iter().max();
         if files.snapshot.is_none() && files.segments.is_empty() {
             return Err(ReadError::Missing(format!("{} is empty", directory.display())));
         }
@@ -143,7 +148,7 @@ impl Files {
 
 /// Why the next batch of a file cannot be had.
 #[derive(Debug)]
-struct Broken {
+pub(super) struct Broken {
     why: String,
     /// Nothing complete can follow it.
     is_torn: bool,
@@ -156,20 +161,21 @@ impl Broken {
 }
 
 /// The batches of one file, one in memory at a time.
-struct Batches {
+pub(super) struct Batches {
     file: BufReader<File>,
     position: u64,
     size: u64,
 }
 
 impl Batches {
-    fn open(path: &Path) -> Result<Self, ReadError> {
-        let file = File::open(path).map_err(unreadable(path))?;
-        let size = file.metadata().map_err(unreadable(path))?.len();
-        Ok(Self { file: BufReader::new(file), position: 0, size })
+    pub(super) fn open_at(path: &Path, position: u64) -> std::io::Result<Self> {
+        let mut file = File::open(path)?;
+        let size = file.metadata()?.len();
+        file.seek(SeekFrom::Start(position))?;
+        Ok(Self { file: BufReader::new(file), position, size })
     }
 
-    fn next(&mut self) -> Result<Option<Batch>, Broken> {
+    pub(super) fn next(&mut self) -> Result<Option<Batch>, Broken> {
         let position = self.position;
         let broken = |why: String, is_torn| Broken { why: format!("at byte {position}: {why}"), is_torn };
         let left = self.size.saturating_sub(position);

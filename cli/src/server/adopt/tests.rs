@@ -2,10 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use ottla_metadata::config::CLEANUP_ENABLE;
 use ottla_metadata::image::{LogIndex, MetadataImage};
+use ottla_proto::metadata::ResourceType;
 use ottla_wire::encode::Encoder;
 use ottla_wire::records::{BatchBuilder, BatchOptions};
 
+use super::one_node::{FIRST_PRODUCER_ID, without_settings};
+use super::progress::{end, undo, was_cut_short};
 use super::*;
 
 const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/server/adopt/testdata");
@@ -49,9 +53,11 @@ impl Disk {
     }
 
     fn config(&self, set: &[(&str, &str)]) -> NodeConfig {
+        let is_dynamic = set.iter().any(|(name, _)| *name == "controller.quorum.bootstrap.servers");
+        let voters = if is_dynamic { "" } else { "controller.quorum.voters=1@127.0.0.1:9093" };
         let text = format!(
             "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://127.0.0.1:9092,CONTROLLER://127.0.0.1:9093\n\
-             controller.listener.names=CONTROLLER\ncontroller.quorum.voters=1@127.0.0.1:9093\nlog.dirs={}\n",
+             controller.listener.names=CONTROLLER\n{voters}\nlog.dirs={}\n",
             self.0.path().display()
         );
         let set: Vec<_> = set.iter().map(|(a, b)| ((*a).to_owned(), (*b).to_owned())).collect();
@@ -231,6 +237,49 @@ fn what_cannot_be_read_or_is_of_zookeeper_changes_nothing() {
     .unwrap();
     let refusal = disk.adopt(&[]).unwrap_err();
     assert!(refusal.contains("ZooKeeper") && refusal.contains("MirrorMaker"), "{refusal}");
+}
+
+#[test]
+fn the_file_of_a_broker_with_zookeeper_is_refused_with_the_first_step() {
+    let refusal = refuse_zookeeper_file("broker.id=1\nzookeeper.connect = zk:2181\n#process.roles=broker\n")
+        .unwrap_err();
+    assert!(crate::failure::messages(&refusal.into())[1].contains("finish its migration to KRaft"));
+    assert_eq!(refuse_zookeeper_file("process.roles=broker\nzookeeper.connect=zk:2181\n"), Ok(()));
+}
+
+#[test]
+fn a_move_that_has_left_only_its_copy_is_refused() {
+    let disk = Disk::new();
+    let copy = disk.path(&format!("ledger-0.{}-future", "a".repeat(32)));
+    std::fs::create_dir(&copy).unwrap();
+    assert!(disk.adopt(&[]).is_ok());
+    std::fs::remove_dir_all(disk.path("ledger-0")).unwrap();
+    assert!(disk.adopt(&[]).unwrap_err().contains("let it finish the move"));
+}
+
+#[test]
+fn one_of_several_nodes_needs_its_whole_metadata_log_and_a_list_of_voters() {
+    let refusal = |disk: &Disk, set: &[(&str, &str)]| {
+        crate::failure::messages(&Beginning::default().adopt(&disk.config(set)).unwrap_err()).join("\n")
+    };
+    let disk = Disk::new();
+    let dynamic = [("controller.quorum.bootstrap.servers", "a:1,b:1")];
+    assert!(refusal(&disk, &dynamic).contains("set controller.quorum.voters=1@HOST:PORT"));
+    disk.change("__cluster_metadata-0/00000000000000000064.log", |bytes| bytes[200] ^= 1);
+    let three = [("controller.quorum.voters", "1@127.0.0.1:9093,2@h:1,3@h:2")];
+    assert!(refusal(&disk, &three).contains("repair this node in Kafka first"));
+}
+
+#[test]
+fn an_agreement_is_read_back_unless_it_is_damaged() {
+    let disk = Disk::new();
+    let newest = Survey::read(&disk.config(&[])).unwrap().report;
+    assert_eq!((newest.position.unwrap().end_offset, newest.directories[0].replicas.len()), (91, 8));
+    let agreement = Agreement { newest: Some(newest), ..Agreement::default() };
+    progress::begin(disk.0.path(), Some(&agreement)).unwrap();
+    assert_eq!(progress::agreement(disk.0.path()).unwrap(), Some(agreement));
+    disk.change("kafka-agreement", |bytes| bytes[30] ^= 1);
+    assert!(progress::agreement(disk.0.path()).unwrap_err().to_string().contains("is damaged"));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The first metadata of a new cluster that takes over a Kafka node: Kafka's settings, ACLs, users, tokens, quotas, features and
+//! The first metadata of a new cluster that takes over Kafka's disks: Kafka's settings, ACLs, users, tokens, quotas, features and
 //! producer ids, converted into our records.
 //!
 //! If a setting does not exist here, it is reported and left out. If it may have decided which records to keep, it counts as a
@@ -6,12 +6,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use ottla_proto::metadata as proto;
 use ottla_proto::metadata::metadata_record::Record;
 use ottla_proto::metadata::{MetadataRecord, ResourceType};
+use ottla_proto::take_over::KafkaState;
+use uuid::Uuid;
 
-use super::KafkaMetadata;
-use crate::config::{self, ConfigDefinition, ConfigKind, UpdateMode};
+use super::{KafkaLog, KafkaMetadata, KafkaPartition};
+use crate::config::{self, CLEANUP_ENABLE, ConfigDefinition, ConfigKind, UpdateMode};
 use crate::features::{KRAFT_VERSION, METADATA_VERSION, SUPPORTED, supported};
 use crate::image::ConfigResource;
 
@@ -19,7 +22,7 @@ use crate::image::ConfigResource;
 const OF_OLD_RECORDS: [&str; 4] = ["retention", "cleanup", "compaction", "clean"];
 /// Of the metadata's own form and of the quorum's protocol: both are those of this software.
 const OF_OUR_OWN: [&str; 2] = [METADATA_VERSION, KRAFT_VERSION];
-const MIN_ISR: &str = "min.insync.replicas";
+pub(super) const MIN_ISR: &str = "min.insync.replicas";
 const REMOTE_STORAGE: &str = "remote.storage.enable";
 
 /// The beginning, topics and partitions aside.
@@ -39,9 +42,76 @@ impl Taken {
     }
 }
 
+/// The record that sets a property.
+pub fn setting(kind: ResourceType, resource: &str, name: &str, value: &str) -> MetadataRecord {
+    let config = proto::ConfigRecord {
+        resource_type: kind.into(),
+        resource_name: resource.to_owned(),
+        name: name.to_owned(),
+        value: Some(value.to_owned()),
+    };
+    MetadataRecord { record: Some(Record::Config(config)) }
+}
+
+impl KafkaLog {
+    /// Everything that a cluster of several nodes begins with, as far as this log can tell. `doubts`: why it may be incomplete.
+    pub fn state(&self, doubts: &[String]) -> KafkaState {
+        let metadata = &self.metadata;
+        let mut taken = metadata.taken(&metadata.brokers());
+        for (id, topic) in &metadata.topics {
+            taken
+                .push(Record::Topic(proto::TopicRecord { topic_id: id_bytes(id), name: topic.name.clone() }));
+            for (index, partition) in &topic.partitions {
+                taken.push(Record::Partition(partition.to_record(id, *index)));
+            }
+        }
+        let Taken { mut records, left_out, doubts: unknown } = taken;
+        let mut differences: Vec<_> = left_out.iter().map(|text| format!("not taken over: {text}")).collect();
+        for doubt in doubts.iter().chain(&unknown) {
+            differences.push(format!(
+                "nothing is deleted or compacted until you set {CLEANUP_ENABLE}=true: {doubt}"
+            ));
+        }
+        if !doubts.is_empty() || !unknown.is_empty() {
+            records.push(setting(ResourceType::Broker, "", CLEANUP_ENABLE, "false"));
+        }
+        KafkaState {
+            voters: self.voters.iter().flatten().copied().collect(),
+            brokers: metadata.nodes.brokers.values().copied().collect(),
+            records,
+            differences,
+        }
+    }
+}
+
+impl KafkaPartition {
+    /// The partition as it was, without a leader.
+    fn to_record(&self, topic_id: &Uuid, partition: i32) -> proto::PartitionRecord {
+        proto::PartitionRecord {
+            topic_id: id_bytes(topic_id),
+            partition,
+            replicas: self.replicas.clone(),
+            isr: self.isr.clone(),
+            eligible_leader_replicas: self.eligible_leader_replicas.clone(),
+            adding_replicas: self.adding_replicas.clone(),
+            removing_replicas: self.removing_replicas.clone(),
+            leader: -1,
+            leader_epoch: self.leader_epoch,
+            partition_epoch: self.partition_epoch,
+            recovering: self.is_recovering,
+            directories: self.directories.iter().map(id_bytes).collect(),
+            ..Default::default()
+        }
+    }
+}
+
+fn id_bytes(id: &Uuid) -> Bytes {
+    Bytes::copy_from_slice(id.as_bytes())
+}
+
 impl KafkaMetadata {
-    /// What a cluster of one node begins with. Settings of other brokers are left behind.
-    pub fn taken(&self, node_id: i32) -> Taken {
+    /// What a cluster of these brokers begins with. Settings of other brokers are left behind.
+    pub fn taken(&self, brokers: &[i32]) -> Taken {
         let mut taken = Taken::default();
         self.features(&mut taken);
         let topics: BTreeSet<&str> = self.topics.values().map(|topic| topic.name.as_str()).collect();
@@ -50,7 +120,9 @@ impl KafkaMetadata {
             let kind = ResourceType::try_from(resource.kind).unwrap_or(ResourceType::Unspecified);
             let is_here = match kind {
                 ResourceType::Topic => topics.contains(resource.name.as_str()),
-                ResourceType::Broker => resource.name.is_empty() || resource.name == node_id.to_string(),
+                ResourceType::Broker => {
+                    resource.name.is_empty() || resource.name.parse().is_ok_and(|id| brokers.contains(&id))
+                }
                 ResourceType::Group | ResourceType::ClientMetrics => true,
                 ResourceType::Unspecified | ResourceType::Beginning | ResourceType::Tier => false,
             };

@@ -4,7 +4,10 @@
 //! |---|---|
 //! | `mod.rs` | turns records into the state that they describe |
 //! | `reader.rs` | reads the batches of a snapshot and of the log after it |
+//! | `nodes.rs` | follows the registrations of Kafka's brokers |
 //! | `beginning.rs` | converts that state into our records, and reports what does not exist here |
+//! | `agreement.rs` | decides what a cluster of several nodes begins with |
+//! | `obstacles.rs` | says why the disks of a node cannot be taken over |
 //!
 //! The value of a record contains the frame version, the type and the version as unsigned varints. The fields in
 //! `broker/wire/schema/records/metadata.schema` follow, always in the flexible format.
@@ -12,7 +15,10 @@
 //! **Everything or nothing.** A record with an unknown type or version ends the reading, because nobody knows what it changes.
 //! Time and memory are linear in the number of bytes.
 
+mod agreement;
 mod beginning;
+mod nodes;
+mod obstacles;
 mod reader;
 
 use std::collections::BTreeMap;
@@ -22,10 +28,10 @@ use bytes::Bytes;
 use ottla_proto::metadata as proto;
 use ottla_wire::decode::{DecodeError, Decoder};
 use ottla_wire::persisted::{
-    AccessControlEntryRecord, ClientQuotaRecord, ConfigRecord, DelegationTokenRecord, FeatureLevelRecord,
-    PartitionChangeRecord, PartitionRecord, Persisted, ProducerIdsRecord, RemoveAccessControlEntryRecord,
-    RemoveDelegationTokenRecord, RemoveTopicRecord, RemoveUserScramCredentialRecord, TopicRecord,
-    UserScramCredentialRecord,
+    AccessControlEntryRecord, ClearElrRecord, ClientQuotaRecord, ConfigRecord, DelegationTokenRecord,
+    FeatureLevelRecord, PartitionChangeRecord, PartitionRecord, Persisted, ProducerIdsRecord,
+    RemoveAccessControlEntryRecord, RemoveDelegationTokenRecord, RemoveTopicRecord,
+    RemoveUserScramCredentialRecord, TopicRecord, UserScramCredentialRecord,
 };
 use uuid::Uuid;
 
@@ -33,7 +39,10 @@ use crate::acl::Acl;
 use crate::credentials::{DelegationToken, ScramCredential, ScramMechanism};
 use crate::image::{ConfigResource, MetadataImage};
 use crate::quotas::QuotaEntity;
-pub use beginning::Taken;
+pub use agreement::{Verdict, admit, decide, needed_nodes, newest};
+pub use beginning::{Taken, setting};
+use nodes::Nodes;
+pub use obstacles::{listed, where_is_the_directory, wrong_setup};
 pub use reader::{KafkaLog, KafkaLogError, KafkaLogReader};
 
 /// The only form of the frame around a record.
@@ -44,22 +53,23 @@ const BEGIN_TRANSACTION: u32 = 23;
 const END_TRANSACTION: u32 = 24;
 const ABORT_TRANSACTION: u32 = 25;
 
-/// Records about nodes that register again, and records without content. A new cluster does not need them, whatever their version.
-const WITHOUT_MEANING: [u32; 10] = [
-    0,  // RegisterBroker
-    1,  // UnregisterBroker
+/// Records that a new cluster does not need, whatever their version.
+const WITHOUT_MEANING: [u32; 4] = [
     7,  // FenceBroker
-    8,  // UnfenceBroker
-    17, // BrokerRegistrationChange
     20, // NoOp
-    21, // ZkMigrationState
     27, // RegisterController
-    28, // ClearElr
     29, // UnregisterController
 ];
 
 /// In a change of a partition: the leader stays.
 const SAME_LEADER: i32 = -2;
+/// The state of a leader that was elected uncleanly. In a change, a negative state stays as it is.
+const RECOVERING: i8 = 1;
+
+/// Whether an id is that of a log directory. The first few are not: they mean unassigned, lost and being moved.
+pub fn names_directory(id: Uuid) -> bool {
+    id.as_u128() > 2
+}
 
 /// Why a record cannot be taken in.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -104,6 +114,12 @@ pub struct KafkaPartition {
     pub isr: Vec<i32>,
     /// Replicas that are complete although they left the ISR.
     pub eligible_leader_replicas: Vec<i32>,
+    /// Replicas that a reassignment adds.
+    pub adding_replicas: Vec<i32>,
+    /// Replicas that a reassignment removes.
+    pub removing_replicas: Vec<i32>,
+    /// Its leader was elected uncleanly and has not recovered yet.
+    pub is_recovering: bool,
     /// Clients have seen it: it never falls.
     pub leader_epoch: i32,
     /// Rises with every change.
@@ -141,6 +157,15 @@ impl KafkaPartition {
         if let Some(directories) = change.directories {
             self.directories = directories;
         }
+        if let Some(adding) = change.adding_replicas {
+            self.adding_replicas = adding;
+        }
+        if let Some(removing) = change.removing_replicas {
+            self.removing_replicas = removing;
+        }
+        if change.leader_recovery_state >= 0 {
+            self.is_recovering = change.leader_recovery_state == RECOVERING;
+        }
         if change.leader != SAME_LEADER {
             self.leader_epoch = self.leader_epoch.saturating_add(1);
         }
@@ -163,6 +188,7 @@ pub struct KafkaMetadata {
     topics: BTreeMap<Uuid, KafkaTopic>,
     /// All but the topics: settings, rules, users, tokens, quotas, features, producer ids.
     image: MetadataImage,
+    nodes: Nodes,
     /// Records of a transaction that has begun.
     transaction: Option<Vec<Bytes>>,
 }
@@ -171,6 +197,16 @@ impl KafkaMetadata {
     /// Topics by id.
     pub fn topics(&self) -> &BTreeMap<Uuid, KafkaTopic> {
         &self.topics
+    }
+
+    /// The ids of the registered brokers.
+    pub fn brokers(&self) -> Vec<i32> {
+        self.nodes.brokers.keys().copied().collect()
+    }
+
+    /// Whether a migration from ZooKeeper has begun and is not finished.
+    pub fn uses_zookeeper(&self) -> bool {
+        self.nodes.uses_zookeeper
     }
 
     /// Takes in the value of the next record that is no control record.
@@ -215,6 +251,9 @@ impl KafkaMetadata {
                     directories: record.directories,
                     isr: record.isr,
                     eligible_leader_replicas: record.eligible_leader_replicas.unwrap_or_default(),
+                    adding_replicas: record.adding_replicas,
+                    removing_replicas: record.removing_replicas,
+                    is_recovering: record.leader_recovery_state == RECOVERING,
                     leader_epoch: record.leader_epoch,
                     partition_epoch: record.partition_epoch,
                 };
@@ -227,6 +266,17 @@ impl KafkaMetadata {
                     KafkaRecordError::Damaged("a change to a partition that does not exist".to_owned())
                 })?;
                 partition.change(record);
+            }
+            ClearElrRecord::TYPE => {
+                let record: ClearElrRecord = body.decode()?;
+                // Without a name, it means all topics.
+                let name = &*record.topic_name;
+                let topics = self.topics.values_mut().filter(|topic| name.is_empty() || topic.name == name);
+                for partition in topics.flat_map(|topic| topic.partitions.values_mut()) {
+                    if !std::mem::take(&mut partition.eligible_leader_replicas).is_empty() {
+                        partition.partition_epoch = partition.partition_epoch.saturating_add(1);
+                    }
+                }
             }
             ConfigRecord::TYPE => {
                 let record: ConfigRecord = body.decode()?;
@@ -248,6 +298,7 @@ impl KafkaMetadata {
                 let record: ProducerIdsRecord = body.decode()?;
                 self.image.next_producer_id = self.image.next_producer_id.max(record.next_producer_id);
             }
+            _ if self.nodes.apply(&body)? => {}
             _ => self.apply_access(&body)?,
         }
         Ok(())
@@ -392,3 +443,5 @@ fn token(record: &DelegationTokenRecord) -> Result<DelegationToken, KafkaRecordE
 
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod tests_agreement;

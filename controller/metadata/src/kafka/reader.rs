@@ -3,12 +3,12 @@
 //! A snapshot (KIP-630) contains the state before the offset in its file name, between a header and a footer. It is committed.
 //! For the log after it, one disk cannot tell how much a majority had. If this node is the only voter, that does not matter:
 //! every complete batch was synced before it counted, and Kafka would also treat it as committed at its next start. If there are
-//! other voters, we still read the log to its end, and [`KafkaLog::voters`] says that some records may be missing or may not be
-//! committed.
+//! other voters, we still read the log to its end, and [`KafkaLog::voters`] says whose logs must be compared with this one.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use ottla_proto::take_over::{EpochStart, LogPosition};
 use ottla_wire::decode::Decoder;
 use ottla_wire::messages::Message;
 use ottla_wire::persisted::{LeaderChangeMessage, Persisted, VotersRecord, prefix};
@@ -43,6 +43,10 @@ pub struct KafkaLog {
     pub metadata: KafkaMetadata,
     /// Node ids of those who voted last; `None`: the log does not say.
     pub voters: Option<BTreeSet<i32>>,
+    /// Where the log ends.
+    pub position: LogPosition,
+    /// The elections that the log still has.
+    pub epoch_starts: Vec<EpochStart>,
 }
 
 /// Takes batches in, in their order.
@@ -51,14 +55,12 @@ pub struct KafkaLogReader {
     log: KafkaLog,
     has_header: bool,
     has_footer: bool,
-    /// The next offset of the log.
-    next: i64,
 }
 
 impl KafkaLogReader {
     /// The next offset that is wanted of the log: batches that end before it are passed over.
     pub fn next_offset(&self) -> i64 {
-        self.next
+        self.log.position.end_offset
     }
 
     /// The next batch of the snapshot.
@@ -74,24 +76,28 @@ impl KafkaLogReader {
         Ok(())
     }
 
-    /// The snapshot is complete; the log continues at `end_offset`.
-    pub fn end_snapshot(&mut self, end_offset: i64) -> Result<(), KafkaLogError> {
+    /// The snapshot is complete; the log continues at `end_offset`. `last_epoch` is the second number in the file's name.
+    pub fn end_snapshot(&mut self, end_offset: i64, last_epoch: i32) -> Result<(), KafkaLogError> {
         if !self.has_footer {
             return Err(damaged(end_offset, "the snapshot has no footer, so it is incomplete"));
         }
-        self.next = end_offset;
+        self.log.position = LogPosition { last_epoch, end_offset };
         Ok(())
     }
 
     /// The next batch of the log.
     pub fn log_batch(&mut self, batch: &Batch) -> Result<(), KafkaLogError> {
         let (first, last) = (batch.header.base_offset, batch.header.last_offset());
-        if first > self.next {
-            return Err(damaged(first, format!("the records starting at offset {} are missing", self.next)));
+        let (next, epoch) = (self.next_offset(), batch.header.partition_leader_epoch);
+        if first > next {
+            return Err(damaged(first, format!("the records starting at offset {next} are missing")));
         }
-        if last >= self.next {
-            self.records(batch, self.next)?;
-            self.next = last.saturating_add(1);
+        if last >= next {
+            self.records(batch, next)?;
+            if epoch > self.log.position.last_epoch {
+                self.log.epoch_starts.push(EpochStart { epoch, checksum: batch.header.crc });
+            }
+            self.log.position = LogPosition { last_epoch: epoch, end_offset: last.saturating_add(1) };
         }
         Ok(())
     }

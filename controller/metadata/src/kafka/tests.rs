@@ -120,7 +120,7 @@ fn the_last_word_on_a_topic_counts() {
     let partition = &metadata.topics()[&Uuid::from_u128(1)].partitions[&0];
     assert_eq!((partition.leader_epoch, partition.partition_epoch), (5, 2));
     assert_eq!((partition.is_complete_on(1), partition.directory_on(1)), (true, Uuid::from_u128(77)));
-    assert_eq!(set(&metadata.taken(1)), ["orders retention.ms=-1"]);
+    assert_eq!(set(&metadata.taken(&[1])), ["orders retention.ms=-1"]);
 }
 
 #[test]
@@ -133,6 +133,59 @@ fn a_copy_that_is_behind_is_told_from_one_that_is_whole() {
     };
     assert!(of(&[2, 1], &[]).is_complete_on(1) && of(&[], &[1]).is_complete_on(1));
     assert!(!of(&[2], &[1]).is_complete_on(1) && !of(&[], &[2]).is_complete_on(1));
+}
+
+#[test]
+fn a_reassignment_goes_on_and_cleared_eligible_replicas_stay_cleared() {
+    let change = |id| PartitionChangeRecord {
+        partition_id: 0,
+        topic_id: Uuid::from_u128(id),
+        isr: Some(vec![1]),
+        eligible_leader_replicas: Some(vec![2]),
+        adding_replicas: Some(vec![3]),
+        removing_replicas: Some(vec![1]),
+        ..Default::default()
+    };
+    let topics = [(1, "a"), (2, "b")]
+        .map(|(id, name)| [topic(id, name), partition(id, &[1, 2, 3], 0), value(&change(id))]);
+    let after = |cleared: &str| {
+        let clear = value(&ClearElrRecord { topic_name: cleared.into() });
+        let log = KafkaLog {
+            metadata: read(&[topics.concat(), vec![clear]].concat()).unwrap(),
+            ..Default::default()
+        };
+        let state = log.state(&[]);
+        obstacles::partitions(&state).map(|(_, partition)| partition.clone()).collect::<Vec<_>>()
+    };
+    let eligible =
+        |cleared| after(cleared).iter().map(|one| one.eligible_leader_replicas.len()).collect::<Vec<_>>();
+    assert_eq!((eligible("a"), eligible("")), (vec![0, 1], vec![0, 0]));
+    let moving = &after("a")[1];
+    assert_eq!(
+        (&moving.adding_replicas[..], &moving.removing_replicas[..], moving.leader),
+        (&[3][..], &[1][..], -1)
+    );
+}
+
+#[test]
+fn brokers_are_known_with_their_last_start_and_a_migration_with_its_end() {
+    use ottla_wire::persisted::{
+        BrokerRegistrationChangeRecord, RegisterBrokerRecord, UnregisterBrokerRecord, ZkMigrationStateRecord,
+    };
+    let register = |broker_id, broker_epoch| {
+        value(&RegisterBrokerRecord { broker_id, broker_epoch, ..Default::default() })
+    };
+    let unfence =
+        |broker_id| value(&BrokerRegistrationChangeRecord { broker_id, fenced: -1, ..Default::default() });
+    let unregister = value(&UnregisterBrokerRecord { broker_id: 3, broker_epoch: 7 });
+    let values =
+        [register(1, 5), register(2, 6), register(3, 7), unfence(1), unfence(2), register(2, 20), unregister];
+    let brokers = read(&values).unwrap().nodes.brokers.into_values();
+    let brokers: Vec<_> = brokers.map(|one| (one.broker_id, one.broker_epoch, one.has_served)).collect();
+    assert_eq!(brokers, [(1, 5, true), (2, 20, false)]);
+    let migration = |zk_migration_state| value(&ZkMigrationStateRecord { zk_migration_state });
+    assert!(read(&[migration(2), migration(1)]).unwrap().uses_zookeeper());
+    assert!(!read(&[migration(1), migration(3)]).unwrap().uses_zookeeper());
 }
 
 #[test]
@@ -183,7 +236,7 @@ fn who_may_what_comes_along() {
         value(&ProducerIdsRecord { next_producer_id: 3_000, ..Default::default() }),
     ])
     .unwrap();
-    let records = metadata.taken(1).records;
+    let records = metadata.taken(&[1]).records;
     let (image, _) = MetadataImage::default().apply(crate::image::LogIndex(1), &records).unwrap();
     assert_eq!(image.acls().iter().map(|(id, _)| id).collect::<Vec<_>>(), [Uuid::from_u128(2)]);
     assert!(image.scram_credential("alice", ScramMechanism::Sha256).is_some());
@@ -207,7 +260,7 @@ fn levels_stay_and_what_was_off_stays_off() {
         level("group.version", 0),
     ])
     .unwrap();
-    let taken = metadata.taken(1);
+    let taken = metadata.taken(&[1]);
     let of = |wanted: &str| {
         taken.records.iter().find_map(|record| match record.record.as_ref()? {
             Record::Feature(one) if one.name == wanted => Some(one.level),
@@ -240,7 +293,7 @@ fn what_is_not_known_is_named_and_ends_the_reading() {
     assert_eq!(refusal(empty(2, 7)), KafkaRecordError::Unknown { kind: 2, version: 7 });
     assert!(refusal(Bytes::from_static(&[2, 2, 0])).is_newer());
     // Records about nodes that register again are skipped in every version.
-    assert!(read(&[empty(0, 99), empty(20, 0), empty(29, 0)]).is_ok());
+    assert!(read(&[empty(27, 99), empty(20, 0), empty(29, 0)]).is_ok());
     assert!(!refusal(Bytes::from_static(&[1, 2, 0, 9])).is_newer(), "cut");
     assert!(!refusal(partition(5, &[1], 0)).is_newer(), "of no topic");
 }
@@ -264,7 +317,7 @@ fn settings_without_a_place_are_named_and_doubts_are_told_from_them() {
         setting(16, "clocks", "interval.ms", Some("60000")),
     ])
     .unwrap();
-    let taken = metadata.taken(1);
+    let taken = metadata.taken(&[1]);
     let expected = [
         "t cleanup.policy=compact",
         " log.retention.ms=-1",
@@ -305,7 +358,7 @@ fn a_snapshot_and_the_log_behind_it_make_one_state() {
     for batch in snapshot(&[topic(1, "a"), topic(2, "b")]) {
         reader.snapshot_batch(&batch).unwrap();
     }
-    reader.end_snapshot(10).unwrap();
+    reader.end_snapshot(10, 0).unwrap();
     // Half of the first batch lies before the snapshot's end.
     reader.log_batch(&data(7, &[topic(3, "c"), topic(4, "d")])).unwrap();
     reader.log_batch(&data(9, &[topic(5, "e"), topic(6, "f")])).unwrap();
@@ -327,7 +380,7 @@ fn the_snapshot_of_a_formatted_directory_hides_no_record_of_the_log() {
     for batch in snapshot(&first) {
         reader.snapshot_batch(&batch).unwrap();
     }
-    reader.end_snapshot(0).unwrap();
+    reader.end_snapshot(0, 0).unwrap();
     for batch in [control(0, 2, leader_change(&[1])), data(1, &first), data(3, &[topic(1, "a")])] {
         reader.log_batch(&batch).unwrap();
     }
@@ -349,7 +402,7 @@ fn a_snapshot_that_was_not_finished_is_none() {
     let batches = snapshot(&[topic(1, "a")]);
     let mut reader = KafkaLogReader::default();
     batches[..2].iter().for_each(|batch| reader.snapshot_batch(batch).unwrap());
-    assert!(reader.end_snapshot(5).unwrap_err().to_string().contains("no footer"));
+    assert!(reader.end_snapshot(5, 0).unwrap_err().to_string().contains("no footer"));
     assert!(KafkaLogReader::default().snapshot_batch(&batches[1]).is_err(), "no header");
     let newer = reader.log_batch(&control(0, 9, Bytes::new())).unwrap_err();
     assert!(newer.error.is_newer(), "{newer}");
