@@ -18,10 +18,10 @@ LINES = 3000
 
 
 class Workers:
-    """Two workers of one group, each with its own REST port."""
+    """Workers of one group, each with its own REST port."""
 
-    def __init__(self, cluster, directory):
-        self.ports = servers.free_ports(2)
+    def __init__(self, cluster, directory, count=2):
+        self.ports = servers.free_ports(count)
         self.group = f"connect-{uuid.uuid4().hex[:8]}"
         self.programs = [self._start(cluster, directory, number, port) for number, port in enumerate(self.ports)]
 
