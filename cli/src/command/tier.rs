@@ -102,10 +102,6 @@ fn is_tiered(topic: &admin::Topic) -> bool {
         || topic.partitions.iter().any(|partition| partition.tier.is_some())
 }
 
-fn size(bytes: u64) -> String {
-    output::bytes(i64::try_from(bytes).unwrap_or(i64::MAX))
-}
-
 fn show_status(session: &Session, topics: &[admin::Topic]) -> anyhow::Result<()> {
     let status = |topic: &admin::Topic| {
         let mut sum =
@@ -130,9 +126,9 @@ fn show_status(session: &Session, topics: &[admin::Topic]) -> anyhow::Result<()>
             vec![
                 topic.name.clone(),
                 partitions,
-                size(topic.tiered_bytes),
-                size(topic.local_bytes),
-                size(topic.lag_bytes),
+                output::bytes(topic.tiered_bytes),
+                output::bytes(topic.local_bytes),
+                output::bytes(topic.lag_bytes),
             ]
         };
         if document.topics.is_empty() {
@@ -216,7 +212,7 @@ fn show_checked(session: &Session, topics: Vec<Checked>) -> anyhow::Result<()> {
             [
                 vec![topic.name.clone()],
                 counts.map(|count| count.to_string()).into(),
-                vec![size(topic.unused_bytes)],
+                vec![output::bytes(topic.unused_bytes)],
             ]
             .concat()
         };

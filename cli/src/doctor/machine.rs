@@ -44,8 +44,7 @@ fn open_files(readings: &Readings) -> Option<Finding> {
 fn memory(readings: &Readings) -> Option<Finding> {
     const CHECK: &str = "memory";
     let memory = readings.memory?;
-    let shown = |count: u64| bytes(i64::try_from(count).unwrap_or(i64::MAX));
-    let (total, available) = (shown(memory.total_bytes), shown(memory.available_bytes));
+    let (total, available) = (bytes(memory.total_bytes), bytes(memory.available_bytes));
     if memory.total_bytes < MEMORY_BYTES_MIN {
         return Some(Finding::bad(
             Level::Warning,

@@ -82,7 +82,6 @@ fn mount_options(directory: &Directory, path: &str) -> Finding {
 fn space(directory: &Directory, path: &str) -> Finding {
     let check = format!("space of {path}");
     let percent = |free: u64, total: u64| (total > 0).then(|| free.saturating_mul(100) / total);
-    let shown = |count: u64| bytes(i64::try_from(count).unwrap_or(i64::MAX));
     let kinds = [
         (percent(directory.free_bytes, directory.total_bytes), "space"),
         // Some file systems have no fixed number of inodes and say 0.
@@ -98,7 +97,7 @@ fn space(directory: &Directory, path: &str) -> Finding {
         }
         _ => Finding::ok(
             check,
-            format!("{} of {} free", shown(directory.free_bytes), shown(directory.total_bytes)),
+            format!("{} of {} free", bytes(directory.free_bytes), bytes(directory.total_bytes)),
         ),
     }
 }

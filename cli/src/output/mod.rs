@@ -148,8 +148,9 @@ pub(crate) fn optional<T: ToString>(value: Option<&T>) -> String {
 }
 
 /// Bytes as people read them.
-pub(crate) fn bytes(count: i64) -> String {
+pub(crate) fn bytes(count: impl Into<i128>) -> String {
     const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];
+    let count = count.into();
     if count < 1024 {
         return format!("{count} B");
     }
@@ -197,7 +198,7 @@ mod tests {
         assert_eq!(bytes(0), "0 B");
         assert_eq!(bytes(1023), "1023 B");
         assert_eq!(bytes(1536), "1.5 KiB");
-        assert_eq!(bytes(5 << 30), "5.0 GiB");
+        assert_eq!(bytes(5_u64 << 30), "5.0 GiB");
     }
 
     #[test]

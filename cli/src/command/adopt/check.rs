@@ -67,7 +67,10 @@ impl Check {
             let Some(config) = config else { continue };
             match document.add_node(&config) {
                 Ok(report) => reports.extend(report.map(|report| (report.node_id, report))),
-                Err(error) => document.obstacles.extend(failure::messages(&error)),
+                Err(error) => {
+                    let text = failure::messages(&error).join("\n").replace("\nhint: ", "; ");
+                    document.obstacles.extend(text.lines().map(str::to_owned));
+                }
             }
         }
         document.compare(&reports);
@@ -143,7 +146,7 @@ fn text_of(document: &Document) -> String {
     }
     if !document.nodes.is_empty() {
         let row = |node: &Node| {
-            let size = output::bytes(i64::try_from(node.bytes).unwrap_or(i64::MAX));
+            let size = output::bytes(node.bytes);
             vec![node.node_id.to_string(), node.state.to_owned(), node.replicas.to_string(), size]
         };
         parts.push(output::table(&["NODE", "STATE", "REPLICAS", "SIZE"], document.nodes.iter().map(row)));

@@ -187,7 +187,7 @@ fn find(directory: &Path, depth: usize, found: &mut Vec<PathBuf>) -> anyhow::Res
 }
 
 fn text(report: &FileReport) -> String {
-    let size = output::bytes(i64::try_from(report.size_bytes).unwrap_or(i64::MAX));
+    let size = output::bytes(report.size_bytes);
     let mut text = format!("{}  ({}, {size})\n", report.path, report.kind);
     match &report.content {
         Content::Batches { batches } => {

@@ -148,15 +148,14 @@ fn topic_text(topic: &Topic) -> String {
 }
 
 fn tier_text(partitions: &[Partition]) -> String {
-    let size = |bytes: u64| output::bytes(i64::try_from(bytes).unwrap_or(i64::MAX));
     let row = |partition: &Partition| {
         let tier = partition.tier.as_ref()?;
         Some(vec![
             partition.partition.to_string(),
             tier.local_start_offset.to_string(),
             optional(Some(&tier.tiered_offset).filter(|offset| **offset >= 0)),
-            size(tier.tiered_bytes),
-            size(tier.lag_bytes),
+            output::bytes(tier.tiered_bytes),
+            output::bytes(tier.lag_bytes),
         ])
     };
     let rows: Vec<_> = partitions.iter().filter_map(row).collect();
