@@ -345,6 +345,7 @@ fn context(
         expressions: Expressions::default(),
         searches: Turns::default(),
         large_batches: Turns::default(),
+        small_batches: Turns::for_computing(),
         initializations: Turns::for_waits(),
         features: &SUPPORTED,
         security,

@@ -93,6 +93,8 @@ pub struct BrokerContext {
     pub searches: Turns,
     /// For Produce requests whose records take long to check.
     pub large_batches: Turns,
+    /// For small batches that the workers have no time for: their topic has a slow codec, or their request has many.
+    pub small_batches: Turns,
     /// For share groups that have partitions initialized.
     pub initializations: Turns,
     /// Brokers that have left and are still listed for clients.

@@ -176,7 +176,7 @@ async fn committed_to(
         log_start_offset: 0,
         leader_epoch,
         written_bytes: 0,
-        plain_bytes: 0,
+        work_bytes: 0,
     };
     while !is_resigned() {
         let waiter = Waiter::new(1);

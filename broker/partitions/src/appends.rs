@@ -52,8 +52,8 @@ pub struct AppendedRecords {
     pub leader_epoch: i32,
     /// Bytes that were written. The topic's codec can make them many more than the client has sent.
     pub written_bytes: usize,
-    /// Bytes of a client's records after decompression; they had to be looked at.
-    pub plain_bytes: u64,
+    /// Estimated time that a client's records took, as the number of uncompressed bytes that can be checked in that time.
+    pub work_bytes: u64,
 }
 
 /// State of an append with acks=all.
@@ -119,6 +119,8 @@ pub struct ClientRequest {
     pub verified: Option<VerificationGuard>,
     /// Wall clock.
     pub now_ms: i64,
+    /// It has waited for a turn, and holds up no other request.
+    pub has_turn: bool,
 }
 
 /// An acks=all reply that is waiting.
@@ -139,7 +141,7 @@ impl Partition {
     ) -> Result<AppendedRecords, ProduceRefusal> {
         self.append_of_client(
             records,
-            &ClientRequest { acks, version: i16::MAX, verified: None, now_ms },
+            &ClientRequest { acks, version: i16::MAX, verified: None, now_ms, has_turn: false },
             None,
         )
     }
@@ -173,7 +175,7 @@ impl Partition {
         if let Err(refusal) = self.check_leads(&records) {
             return ClientAppend::Over(Err(refusal));
         }
-        match self.loaded_rules().check_quickly(records, request.version, request.now_ms, inspector) {
+        match self.loaded_rules().check_quickly(records, request, inspector) {
             Ok(checked) => ClientAppend::Over(self.append_checked(checked, request)),
             Err(Unchecked::Refused(refusal)) => ClientAppend::Over(Err(refusal)),
             Err(Unchecked::Large(records)) => ClientAppend::Large(records),
@@ -206,7 +208,7 @@ impl Partition {
         checked: Checked,
         request: &ClientRequest,
     ) -> Result<AppendedRecords, ProduceRefusal> {
-        let Checked { records, log_append_time_ms, plain_bytes } = checked;
+        let Checked { records, log_append_time_ms, work_bytes } = checked;
         let mode = AppendMode {
             acks: request.acks,
             leader_epoch_required: None,
@@ -214,7 +216,7 @@ impl Partition {
             admission: Admission::Client(request.verified),
         };
         let appended = self.append(records, mode)?;
-        Ok(AppendedRecords { log_append_time_ms, plain_bytes, ..appended })
+        Ok(AppendedRecords { log_append_time_ms, work_bytes, ..appended })
     }
 
     /// Appends batches of a coordinator on this broker without changes, including control batches. Refuses unless
@@ -319,7 +321,7 @@ impl Partition {
             log_start_offset,
             leader_epoch,
             written_bytes: if info.is_duplicate { 0 } else { bytes },
-            plain_bytes: 0,
+            work_bytes: 0,
         })
     }
 

@@ -69,6 +69,7 @@ pub use loading::Recovery;
 pub use manager::{ReplicaManager, TopicReplicas};
 pub use moves::HeldReplica;
 pub use options::ReplicaOptions;
+pub use ottla_log::ReadSlice;
 pub use ottla_tier_store::{Operation, TierStore};
 pub use partition::Partition;
 pub use read::{FetchResult, FetchingReplica, FoundOffset, Isolation, OffsetQuery, PartitionView};

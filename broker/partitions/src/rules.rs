@@ -17,7 +17,7 @@ use ottla_wire::records::validate::{
     ProduceRules, Refusal, RefusalReason, TargetCompression, ValidatedBatch, validate_inspected,
 };
 
-use super::appends::ProduceRefusal;
+use super::appends::{ClientRequest, ProduceRefusal};
 use super::options::ReplicaOptions;
 use super::throttles::ThrottledReplicas;
 
@@ -28,9 +28,22 @@ const EXPANSION_MAX: &str = "ottla.records.expansion.max";
 /// It takes a few milliseconds at most to check a batch that has this size after decompression, and no more records or headers than
 /// [`ITEMS_SMALL`]. Larger ones wait for their turn.
 const DECOMPRESSED_SMALL_BYTES: u64 = 4 << 20;
-/// The same for batches that the broker compresses again with the codec of the topic.
+/// The same for batches that the broker compresses again with the codec of the topic. With a slow codec, that can take a second.
 const RECOMPRESSED_SMALL_BYTES: u64 = 1 << 20;
+/// To compress a byte takes at worst so many times as long as to check it: with LZ4, Snappy and the fast levels of Zstandard, and with
+/// the others. Gzip needs more than a microsecond for each byte of a random text of two letters.
+const FAST_CODEC_FACTOR: u64 = 4;
+const SLOW_CODEC_FACTOR: u64 = 512;
+const ZSTD_FAST_LEVEL_MAX: i32 = 3;
+/// To set up a decoder, or an encoder, takes as long as to check so many bytes.
+const BATCH_WORK_BYTES: u64 = 4 << 10;
+const ENCODER_WORK_BYTES: u64 = 64 << 10;
 const ITEMS_SMALL: u64 = 50_000;
+/// No topic takes a larger batch. Followers fetch all topics on one connection, and refuse a response of twice this size.
+pub(crate) const BATCH_BYTES_MAX: usize = 128 << 20;
+/// The topic's codec may make a batch this large, or [`GROWTH_MAX`] times as large as it was sent.
+const GROWN_BYTES_MAX: usize = 16 << 20;
+const GROWTH_MAX: usize = 32;
 /// From this version of Produce on, batches may use Zstandard (KIP-110).
 const ZSTD_FROM: i16 = 7;
 
@@ -55,8 +68,8 @@ pub struct Checked {
     pub records: Bytes,
     /// The time that was written into the records (log-append time); otherwise -1.
     pub log_append_time_ms: i64,
-    /// Bytes of the records after decompression.
-    pub plain_bytes: u64,
+    /// Estimated time that they took, as the number of uncompressed bytes that can be checked in that time.
+    pub work_bytes: u64,
 }
 
 /// Why records are not ready to append.
@@ -72,7 +85,7 @@ fn produce_rules(topic: &TopicConfig, expansion_max: i32) -> ProduceRules {
     ProduceRules {
         expansion_max: expansion_max.unsigned_abs(),
         record_bytes_max: u64::from(topic.max_decompressed_message_bytes.unsigned_abs()),
-        max_message_bytes: positive(topic.max_message_bytes),
+        max_message_bytes: positive(topic.max_message_bytes).min(BATCH_BYTES_MAX),
         keys_required: topic.cleanup_policy.compact,
         timestamp_type: if topic.log_append_time {
             TimestampType::LogAppendTime
@@ -247,15 +260,14 @@ impl Rules {
     }
 
     /// Does the same, but gives up on records that take more than a few milliseconds. A few kilobytes can decompress to so much that
-    /// other requests would have to wait for it.
+    /// other requests would have to wait for it. A request that has a turn for it also gets slow codecs, for small batches.
     pub fn check_quickly(
         &self,
         records: Bytes,
-        produce_version: i16,
-        now_ms: i64,
+        request: &ClientRequest,
         inspector: Option<&mut dyn Inspector>,
     ) -> Result<Checked, Unchecked> {
-        let rules = self.produce_rules(produce_version, now_ms);
+        let rules = self.produce_rules(request.version, request.now_ms);
         let small_bytes = match rules.compression {
             TargetCompression::Producer => DECOMPRESSED_SMALL_BYTES,
             TargetCompression::Codec(..) => RECOMPRESSED_SMALL_BYTES,
@@ -271,6 +283,9 @@ impl Rules {
             {
                 Err(Unchecked::Large(records))
             }
+            Ok(valid) if !request.has_turn && compression_work_bytes(&valid) > DECOMPRESSED_SMALL_BYTES => {
+                Err(Unchecked::Large(records))
+            }
             valid => valid
                 .and_then(|valid| stored(&valid, records, &rules))
                 .map_err(|error| Unchecked::Refused(refusal(error))),
@@ -282,7 +297,27 @@ impl Rules {
     }
 }
 
+/// See [`Checked::work_bytes`].
+fn compression_work_bytes(valid: &ValidatedBatch) -> u64 {
+    let factor = match valid.recompress {
+        None => return 0,
+        Some((Codec::Gzip, _)) => SLOW_CODEC_FACTOR,
+        Some((Codec::Zstd, Some(level))) if level > ZSTD_FAST_LEVEL_MAX => SLOW_CODEC_FACTOR,
+        Some(_) => FAST_CODEC_FACTOR,
+    };
+    valid.plain_bytes.saturating_mul(factor).max(ENCODER_WORK_BYTES)
+}
+
 fn stored(valid: &ValidatedBatch, records: Bytes, rules: &ProduceRules) -> Result<Checked, Refusal> {
+    let mut valid = *valid;
+    if let Some((_, Some(level))) = &mut valid.recompress
+        && valid.plain_bytes > DECOMPRESSED_SMALL_BYTES
+    {
+        // Other large batches wait meanwhile.
+        *level = 1;
+    }
+    let grown_bytes_max = records.len().saturating_mul(GROWTH_MAX).max(GROWN_BYTES_MAX);
+    let rules = &ProduceRules { max_message_bytes: rules.max_message_bytes.min(grown_bytes_max), ..*rules };
     let log_append_time_ms = match rules.timestamp_type {
         TimestampType::LogAppendTime => rules.now_ms,
         TimestampType::CreateTime => -1,
@@ -290,7 +325,7 @@ fn stored(valid: &ValidatedBatch, records: Bytes, rules: &ProduceRules) -> Resul
     Ok(Checked {
         records: valid.store(records, rules)?.freeze(),
         log_append_time_ms,
-        plain_bytes: valid.plain_bytes,
+        work_bytes: valid.plain_bytes.max(BATCH_WORK_BYTES).saturating_add(compression_work_bytes(&valid)),
     })
 }
 
@@ -302,4 +337,59 @@ fn refusal(refusal: Refusal) -> ProduceRefusal {
         None => refusal.message,
     };
     ProduceRefusal { message, record_errors: refusal.record_errors, ..ProduceRefusal::from(code) }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_wire::records::{BatchBuilder, BatchOptions};
+
+    use super::*;
+
+    /// `None`: the records need a turn, or a better one.
+    fn work_bytes(codec: &str, level: &str, value_bytes: usize, has_turn: bool) -> Option<u64> {
+        let properties = [("compression.type", codec), ("compression.zstd.level", level)];
+        let properties = properties.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.add(0, None, Some(&vec![7; value_bytes]), &[]).unwrap();
+        let request = ClientRequest { acks: 1, version: 9, verified: None, now_ms: 0, has_turn };
+        let rules = Rules::of(&MetadataImage::default(), &properties, 1, "t");
+        match rules.check_quickly(builder.finish().unwrap(), &request, None) {
+            Ok(checked) => Some(checked.work_bytes),
+            Err(Unchecked::Large(_)) => None,
+            Err(refused) => panic!("{refused:?}"),
+        }
+    }
+
+    #[test]
+    fn no_setting_of_a_topic_lets_a_small_batch_become_a_huge_one() {
+        let properties = [("compression.type", "uncompressed"), ("message.max.bytes", "2147483647")];
+        let properties = properties.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let rules = Rules::of(&MetadataImage::default(), &properties, 1, "t");
+        assert_eq!(rules.produce.max_message_bytes, BATCH_BYTES_MAX);
+        let stored = |value_bytes: usize| {
+            let mut builder =
+                BatchBuilder::new(BatchOptions { codec: Codec::Zstd, ..BatchOptions::default() });
+            builder.add(0, None, Some(&vec![7; value_bytes]), &[]).unwrap();
+            rules.check(builder.finish().unwrap(), 9, 0, None).map(drop).map_err(|refusal| refusal.code)
+        };
+        let too_large = ottla_wire::error_code::ErrorCode::MessageTooLarge;
+        assert_eq!([stored(15 << 20), stored(17 << 20)], [Ok(()), Err(too_large)]);
+    }
+
+    #[test]
+    fn a_slow_codec_runs_on_the_workers_only_for_a_few_kilobytes() {
+        for (codec, level, is_slow) in [
+            ("gzip", "3", true),
+            ("zstd", "4", true),
+            ("zstd", "3", false),
+            ("lz4", "3", false),
+            ("producer", "3", false),
+        ] {
+            assert_eq!(work_bytes(codec, level, 20_000, false).is_none(), is_slow, "{codec} {level}");
+            assert!(work_bytes(codec, level, 20_000, true).is_some());
+            let small = work_bytes(codec, level, 4_000, false).unwrap();
+            assert_eq!(small > 1 << 20, is_slow, "a request can have only a few of them");
+        }
+        assert_eq!(work_bytes("producer", "3", 0, false), Some(BATCH_WORK_BYTES));
+    }
 }

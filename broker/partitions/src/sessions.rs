@@ -14,7 +14,7 @@ use ottla_replica::fetch_session::{
     SessionError, SlotChange, TopicKey,
 };
 use ottla_security::Principal;
-use ottla_security::answer_files::Reader;
+use ottla_security::fetch_budgets::Reader;
 use ottla_wire::error_code::ErrorCode;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -93,6 +93,8 @@ pub struct FetchAnswer {
     pub session_id: i32,
     /// Partitions in the order in which they got room.
     pub partitions: Vec<(PartitionKey, FetchResult)>,
+    /// The fetch was not allowed to wait, because too many do. Slow its client down in another way.
+    pub is_early: bool,
 }
 
 /// A session with what belongs to it in this shell.
@@ -215,7 +217,7 @@ impl FetchSessions {
                     self.fetch_once(manager, &mut request).await
                 }
                 Ok((shell, _)) => run(manager, &request, &shell, false).await,
-                Err(error) => FetchAnswer { error, session_id: 0, partitions: Vec::new() },
+                Err(error) => FetchAnswer { error, session_id: 0, partitions: Vec::new(), is_early: false },
             },
         }
     }
@@ -304,17 +306,23 @@ async fn run(
     let deadline = Instant::now() + Duration::from_millis(request.wait_ms_max);
     let mut may_wait = request.wait_ms_max > 0;
     let generation = shell.inner.lock().generation;
+    let mut wait = None;
     loop {
         let Some(pass) = look(manager, request, shell, (is_full, generation)) else { break };
         if !may_wait || pass.is_urgent || pass.bytes >= request.bytes_min {
             return answer(shell, pass, generation);
         }
+        wait = wait.or_else(|| request.reader.wait_for(shell.inner.lock().session.len()));
+        let Some(wait) = &mut wait else {
+            return FetchAnswer { is_early: true, ..answer(shell, pass, generation) };
+        };
+        let next_look = wait.next_look(if pass.bytes > 0 { pass.found.len() } else { 0 });
         if !put_back(shell, pass) {
             continue; // It was not registered until now: what came before that has to be seen.
         }
-        may_wait = tokio::time::timeout_at(deadline, shell.interest.woken()).await.is_ok();
+        may_wait = shell.interest.woken_between(next_look, deadline).await;
     }
-    FetchAnswer { error: ErrorCode::None, session_id: shell.id, partitions: Vec::new() }
+    FetchAnswer { error: ErrorCode::None, session_id: shell.id, partitions: Vec::new(), is_early: false }
 }
 
 /// Reads what active partitions have, as far as there is room. None: a later request of the session has arrived, which
@@ -459,5 +467,5 @@ fn answer(shell: &SessionShell, pass: Pass, generation: Generation) -> FetchAnsw
             partitions.push((asked.key.clone(), result));
         }
     }
-    FetchAnswer { error: ErrorCode::None, session_id: shell.id, partitions }
+    FetchAnswer { error: ErrorCode::None, session_id: shell.id, partitions, is_early: false }
 }

@@ -71,7 +71,13 @@ impl Node {
     }
 
     fn append(&self, epoch: i16, sequence: i32, guard: Option<VerificationGuard>) -> Result<i64, ErrorCode> {
-        let request = ClientRequest { acks: -1, version: 12, verified: guard, now_ms: Clock::wall_ms() };
+        let request = ClientRequest {
+            acks: -1,
+            version: 12,
+            verified: guard,
+            now_ms: Clock::wall_ms(),
+            has_turn: false,
+        };
         let appended = self.partition.append_of_client(batch(epoch, sequence), &request, None);
         appended.map(|appended| appended.base_offset).map_err(|refusal| refusal.code)
     }

@@ -223,7 +223,7 @@ impl Partition {
             log_start_offset: log_start(log, state.tier.as_deref()),
             leader_epoch,
             written_bytes: 0,
-            plain_bytes: 0,
+            work_bytes: 0,
         })
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 /// A reply that waits for a number of partitions: acks=all, `DeleteRecords`.
 ///
@@ -124,6 +125,17 @@ impl FetchInterest {
     /// Returns when it is woken, or immediately if that has happened since the last call.
     pub async fn woken(&self) {
         self.notify.notified().await;
+    }
+
+    /// Does the same, but not before `earliest`. False: the deadline came first.
+    pub async fn woken_between(&self, earliest: Option<Instant>, deadline: Instant) -> bool {
+        let woken = async {
+            if let Some(earliest) = earliest {
+                tokio::time::sleep_until(earliest).await;
+            }
+            self.woken().await;
+        };
+        tokio::time::timeout_at(deadline, woken).await.is_ok()
     }
 }
 

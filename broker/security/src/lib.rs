@@ -15,7 +15,7 @@
 //! | `listener`, `node` | the settings of one listener, and of all listeners while properties and files change |
 //! | `authority` | the keys that verify OAuth tokens |
 //! | `peer` | connections to other brokers |
-//! | `entrance`, `visitor`, `memory`, `recipient`, `unread`, `answer_files` | how many connections there can be, and how much those of strangers can use |
+//! | `entrance`, `visitor`, `memory`, `recipient`, `unread`, `fetch_budgets` | how many connections there can be, and how much those of strangers can use |
 //! | `handshakes` | accepts connections to the gRPC and HTTP ports |
 //! | [`turns`] | lets clients take turns with expensive work |
 //! | `failures` | slows down callers who guess passwords |
@@ -26,7 +26,6 @@
 //! | `doors` | the rights of callers who have not identified themselves |
 //! | [`http`] | TLS on the HTTP port |
 
-pub mod answer_files;
 mod authority;
 mod check;
 mod cluster_secret;
@@ -36,6 +35,7 @@ mod distinguished_name;
 pub mod doors;
 pub mod entrance;
 pub mod failures;
+pub mod fetch_budgets;
 pub mod grpc;
 pub mod handshakes;
 pub mod http;

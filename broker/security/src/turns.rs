@@ -99,6 +99,12 @@ impl Turns {
         Self::new(WAITS_MAX, WAITS_PER_CLIENT_MAX)
     }
 
+    /// For work that computes and needs little memory: one turn for each core. One client leaves a core to the others.
+    pub fn for_computing() -> Self {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        Self::new(cores, (cores - 1).max(1))
+    }
+
     /// For [`Self::step_by_step`]. They leave half of the current runtime's threads to other work, if it has more than one.
     pub fn for_handshakes() -> Self {
         let threads =

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use ottla_link::log_limit::LogLimit;
-use ottla_tier::{BatchMarks, Chunk, Folder, Footer, Lru, ObjectName, Part};
+use ottla_tier::{BatchMarks, CHUNK_BYTES, Chunk, Folder, Footer, Lru, ObjectName, Part};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -22,7 +22,7 @@ use crate::store::{TierStore, on_disk};
 const FOOTER_BYTES_MAX: u64 = 64 << 20;
 /// A chunk counts as at least so large. That limits the number of files, and the memory for their names.
 const CHUNK_WEIGHT_MIN: u64 = 64 << 10;
-/// Downloads that wait for their turn. Further readers are woken when there is room.
+/// Downloads that wait for their turn; one topic can have half of them. Further readers are woken when there is room.
 const QUEUED_MAX: usize = 1_000;
 /// After a download has failed, its readers get an error for so long. Then the next one tries again.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
@@ -43,6 +43,25 @@ impl Download {
     fn key(&self) -> Key {
         (self.folder, self.part.object, self.chunk.map(|chunk| chunk.position))
     }
+
+    /// Whether it is a single batch that is larger than other chunks.
+    fn is_large(&self) -> bool {
+        self.chunk.is_some_and(|chunk| chunk.length as usize > CHUNK_BYTES)
+    }
+
+    fn is_of_same_topic(&self, other: &Self) -> bool {
+        self.folder.topic_id == other.folder.topic_id
+    }
+}
+
+/// The place in the queue of the next download: the oldest of the topic with the fewest running ones. Large ones run one at a time, which
+/// limits the memory (T8).
+fn next_in(queue: &VecDeque<Download>, running: &[Download]) -> Option<usize> {
+    let has_large = running.iter().any(Download::is_large);
+    let possible = queue.iter().enumerate().filter(|(_, download)| !(has_large && download.is_large()));
+    let rivals =
+        |download: &Download| running.iter().filter(|other| other.is_of_same_topic(download)).count();
+    possible.min_by_key(|(_, download)| rivals(download)).map(|(at, _)| at)
 }
 
 /// A chunk on disk. Its bytes were checked before they were written.
@@ -58,6 +77,8 @@ struct State {
     queue: VecDeque<Download>,
     /// In the queue, or being downloaded.
     pending: HashSet<Key>,
+    /// One for each worker that is busy.
+    running: Vec<Download>,
     workers: usize,
     failed: HashMap<Key, Instant>,
     /// Partitions whose readers found the queue full.
@@ -79,6 +100,7 @@ impl Cache {
             chunks: Lru::new(bytes_max),
             queue: VecDeque::new(),
             pending: HashSet::new(),
+            running: Vec::new(),
             workers: 0,
             failed: HashMap::new(),
             turned_away: HashSet::new(),
@@ -155,7 +177,8 @@ impl TierStore {
         if state.pending.contains(&key) || (need == Need::Ahead && state.pending.len() >= downloads_max) {
             return Lookup::Pending;
         }
-        if state.queue.len() >= QUEUED_MAX {
+        let of_topic = || state.queue.iter().filter(|other| other.is_of_same_topic(&download)).count();
+        if state.queue.len() >= QUEUED_MAX || of_topic() >= QUEUED_MAX / 2 {
             state.turned_away.insert(download.folder);
             return Lookup::Pending;
         }
@@ -181,12 +204,13 @@ impl TierStore {
             }
             let mut state = self.cache.state.lock();
             state.pending.remove(&download.key());
+            state.running.retain(|other| other.key() != download.key());
             state.failed.retain(|_, at| at.elapsed() < FAILURE_PAUSE);
             if result.is_err() {
                 state.failed.insert(download.key(), Instant::now());
             }
             state.arrived.insert(download.folder);
-            if state.queue.len() <= QUEUED_MAX / 2 {
+            if state.queue.len() <= QUEUED_MAX / 4 {
                 let turned_away = std::mem::take(&mut state.turned_away);
                 state.arrived.extend(turned_away);
             }
@@ -197,7 +221,9 @@ impl TierStore {
     fn next_download(&self) -> Option<Download> {
         let mut state = self.cache.state.lock();
         let is_surplus = state.workers > self.downloads_max.load(Ordering::Relaxed);
-        let next = if is_surplus { None } else { state.queue.pop_front() };
+        let at = next_in(&state.queue, &state.running).filter(|_| !is_surplus);
+        let next = at.and_then(|at| state.queue.remove(at));
+        state.running.extend(next);
         state.workers -= usize::from(next.is_none());
         next
     }
@@ -256,5 +282,23 @@ impl TierStore {
             let (folder, object) = (download.folder, download.part.object);
             tracing::error!(%folder, %object, %error, left_out, "cannot read records from tiered storage");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn topics_take_turns_and_only_one_large_batch_is_downloaded_at_a_time() {
+        let download = |topic: u128, length: u32| Download {
+            folder: Folder { topic_id: uuid::Uuid::from_u128(topic), generation: 0, partition: 0 },
+            part: Part::default(),
+            chunk: Some(Chunk { length, ..Chunk::default() }),
+        };
+        let queue = VecDeque::from([download(1, 90 << 20), download(1, 9), download(2, 9)]);
+        assert_eq!(next_in(&queue, &[]), Some(0));
+        assert_eq!(next_in(&queue, &[download(1, 9)]), Some(2));
+        assert_eq!(next_in(&queue, &[download(3, 90 << 20)]), Some(1));
     }
 }

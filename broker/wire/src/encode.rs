@@ -9,6 +9,9 @@ use crate::messages::Message;
 /// Records of at least this many bytes become a segment of their own; fewer are cheaper to copy.
 const BY_REFERENCE_BYTES_MIN: usize = 4096;
 
+/// The length of a string is an INT16.
+const TEXT_BYTES_MAX: usize = i16::MAX as usize;
+
 /// A value does not fit the protocol's integers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a value of {0} bytes or elements is too long for the protocol")]
@@ -124,6 +127,8 @@ pub struct Encoder {
     buffer: BytesMut,
     /// Error codes that were written, each with how often.
     errors: ErrorCounts,
+    /// Cuts off strings that are too long. A response can quote what another client has chosen, and that must not make it fail.
+    is_response: bool,
 }
 
 /// Kafka's error codes in one message, each with how often; success is not among them. Mostly empty, which allocates nothing.
@@ -232,7 +237,10 @@ impl Encoder {
     }
 
     /// STRING that may be null.
-    pub fn nullable_text(&mut self, value: Option<&str>, flexible: bool) -> Encoded {
+    pub fn nullable_text(&mut self, mut value: Option<&str>, flexible: bool) -> Encoded {
+        if let Some(text) = value.filter(|text| text.len() > TEXT_BYTES_MAX && self.is_response) {
+            value = (0..=TEXT_BYTES_MAX).rev().find_map(|end| text.get(..end));
+        }
         let length = value.map_or(0, str::len);
         let short = i16::try_from(length).map_err(|_| EncodeError(length))?;
         match (value, flexible) {
@@ -334,7 +342,7 @@ pub fn encode_counted_frame(
     correlation_id: i32,
     body: &impl Message,
 ) -> Encoded<(Segments, ErrorCounts)> {
-    let mut encoder = Encoder::new();
+    let mut encoder = Encoder { is_response: true, ..Encoder::new() };
     encoder.i32(0);
     encoder.i32(correlation_id);
     if key.response_header_version(version) > 0 {

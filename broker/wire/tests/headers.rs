@@ -8,7 +8,8 @@ use ottla_wire::decode::Decoder;
 use ottla_wire::encode::{Records, Segment, encode_request_frame, encode_response_frame};
 use ottla_wire::header::RequestHeader;
 use ottla_wire::messages::{
-    ApiVersionsRequest, ApiVersionsResponse, FetchResponse, HeartbeatResponse, Message, fetch_response,
+    ApiVersionsRequest, ApiVersionsResponse, DescribeAclsResponse, FetchResponse, HeartbeatResponse, Message,
+    fetch_response,
 };
 
 fn golden(name: &str, version: &str, variant: &str) -> Vec<u8> {
@@ -92,4 +93,16 @@ fn large_records_are_segments_of_their_own_and_counted_in_the_length() {
     let read = FetchResponse::decode(&mut decoder, 12).unwrap();
     decoder.finish().unwrap();
     assert_eq!(read.responses[0].partitions[1].records, Some(Records::Bytes(vec![1; 9000].into())));
+}
+
+#[test]
+fn a_string_that_is_too_long_for_a_response_is_cut_off_between_characters() {
+    let message = "é".repeat(20_000);
+    let response = DescribeAclsResponse { error_message: Some(message.clone().into()), ..Default::default() };
+    for (version, header_bytes) in [(1, 8), (3, 9)] {
+        let frame = encode_response_frame(ApiKey::DescribeAcls, version, 1, &response).unwrap().into_bytes();
+        let read =
+            DescribeAclsResponse::decode(&mut Decoder::new(frame.slice(header_bytes..)), version).unwrap();
+        assert_eq!(read.error_message.as_deref(), Some(&message[..32_766]));
+    }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use ottla_link::log_limit::LogLimit;
 use ottla_security::Principal;
-use ottla_security::answer_files::{OpenFiles, Reader};
+use ottla_security::fetch_budgets::{Held, Reader};
 use ottla_security::turns::Asker;
 use ottla_wire::api::ApiKey;
 use ottla_wire::encode::{ErrorCounts, Segments, encode_counted_frame};
@@ -25,7 +25,7 @@ pub struct Response {
     /// What `Segment::External` tokens stand for, by index.
     pub files: Vec<FileRange>,
     /// Counts them until they are sent.
-    pub open_files: Option<OpenFiles>,
+    pub open_files: Option<Held>,
     /// A quota says: nothing more is read of this client for so long after the answer, in milliseconds (KIP-219).
     pub mute_ms: u32,
     /// The error codes in it, for the metrics.

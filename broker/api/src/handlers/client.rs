@@ -27,6 +27,8 @@ pub struct Client {
     pub is_signing_in: bool,
     /// It has fetched as a follower: brokers are not held to quotas of clients.
     pub is_broker: bool,
+    /// It has sent a Produce request on this connection.
+    pub has_produced: bool,
     /// From ApiVersions 3 on: what it calls itself.
     pub software: Option<(Text, Text)>,
     /// The last request that was dispatched, until the connection has taken note of it.
@@ -47,6 +49,7 @@ impl Client {
             principal: Arc::new(Principal::anonymous()),
             is_signing_in: false,
             is_broker: false,
+            has_produced: false,
             software: None,
             handled: None,
             share: None,

@@ -9,7 +9,7 @@ use ottla_partitions::{
     FetchAnswer, FetchRequest as Fetch, FetchResult, FetchingReplica, Isolation, PartitionTraffic, Permits,
 };
 use ottla_replica::fetch_session::{FINAL_EPOCH, PartitionKey, PartitionRequest, TopicKey};
-use ottla_security::answer_files::Reader;
+use ottla_security::fetch_budgets::Reader;
 use ottla_wire::encode::Records;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::fetch_request::Topic;
@@ -38,6 +38,8 @@ const ENDPOINTS_FROM: i16 = 16;
 const RACK_FROM: i16 = 11;
 /// From this version on the answer can say what is wrong with the session.
 const SESSION_FROM: i16 = 7;
+/// The default of `fetch.max.wait.ms`.
+const EARLY_PAUSE_MS_MAX: i32 = 500;
 
 pub(super) fn handle(
     dispatcher: &Dispatcher,
@@ -72,8 +74,10 @@ pub(super) fn handle(
     }
     Answer::Waiting(Box::pin(async move {
         let is_full = fetch.session_epoch <= 0;
+        let wait_ms = fetch.wait_ms_max;
         let answer = context.sessions.fetch(&context.replicas, fetch).await;
         let (error, session_id) = (answer.error, answer.session_id);
+        let pause_ms = if answer.is_early { early_pause_ms(wait_ms) } else { 0 };
         let (response, sent) = respond(&context, &call, answer, is_follower);
         if is_follower {
             context.metrics.replicated_out_bytes.inc_by(sent.bytes);
@@ -90,8 +94,13 @@ pub(super) fn handle(
         }
         context.metrics.fetched_bytes.inc_by(sent.bytes);
         sent.traffic.iter().for_each(|(traffic, bytes)| traffic.fetched_bytes.add(*bytes));
-        response
+        response.muted(pause_ms)
     }))
+}
+
+/// How long a connection is not read after a fetch that was not allowed to wait. Otherwise its client would ask again at once.
+pub(super) fn early_pause_ms(wait_ms: u64) -> i32 {
+    i32::try_from(wait_ms).unwrap_or(i32::MAX).min(EARLY_PAUSE_MS_MAX)
 }
 
 fn check_readable(access: &Access, topic: &TopicKey) -> Permitted {

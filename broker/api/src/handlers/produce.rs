@@ -15,7 +15,7 @@
 //! the newest schemas. The producer may have registered it on another broker a moment ago.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_coordinator_runtime::log::fate;
@@ -51,11 +51,11 @@ const LEADER_HINT_FROM: i16 = 10;
 /// a coordinator cannot read keeps all groups or transactions of its partition from loading.
 const ADMIN_CLIENT: &str = "__admin_client";
 
-/// Once so many bytes of a request's records have been checked, counted after decompression, the other batches of the request are handled
-/// like large ones.
+/// Once a request's records have taken as long as to check so many bytes, its other batches wait for turns.
 const CHECKED_QUICKLY_BYTES_MAX: u64 = 8 << 20;
 /// Why a client has to send large batches again.
 const TOO_MUCH_WAITS: &str = "too many large batches from this client are waiting to be checked";
+const OVER_QUOTA: &str = "the client is far above its producer_byte_rate quota";
 const NO_REGISTRY: &str = "cannot check the schema ids: the schema registry is not available";
 
 /// A partition that has not acknowledged its records yet.
@@ -87,12 +87,35 @@ impl Open {
     }
 }
 
-pub(super) fn handle(dispatcher: &Dispatcher, _: &mut Client, call: Call, request: ProduceRequest) -> Answer {
+/// What the quota says about a request.
+#[derive(Clone, Copy)]
+struct Allowance {
+    /// The client has to be quiet for at least this long afterwards.
+    throttle_time_ms: i32,
+    /// Its records are refused. Otherwise, a client could send each request on a new connection and never wait.
+    is_overdrawn: bool,
+}
+
+impl Allowance {
+    fn of(context: &BrokerContext, client: &mut Client, call: &Call, acks: i16) -> Self {
+        // With acks=0, the records would be lost. A client that keeps its connection is slowed down anyway.
+        let may_refuse = !std::mem::replace(&mut client.has_produced, true) || acks != 0;
+        // As in Kafka, the size of the whole request counts, not only its records.
+        let bytes = call.request_bytes as u64;
+        let counted = context.quotas.count_produced(&call.principal, call.client_name(), bytes, may_refuse);
+        Self { throttle_time_ms: counted.unwrap_or_else(|wait_ms| wait_ms), is_overdrawn: counted.is_err() }
+    }
+}
+
+pub(super) fn handle(
+    dispatcher: &Dispatcher,
+    client: &mut Client,
+    call: Call,
+    request: ProduceRequest,
+) -> Answer {
     let context = &dispatcher.context;
-    // As in Kafka, the size of the whole request counts, not only its records.
-    let bytes = call.request_bytes as u64;
-    let throttle_time_ms =
-        context.quotas.count_bytes(QuotaKind::Produce, &call.principal, call.client_name(), bytes);
+    let allowance = Allowance::of(context, client, &call, request.acks);
+    let throttle_time_ms = allowance.throttle_time_ms;
     let access = context.access(&call);
     let permitted = match &request.transactional_id {
         Some(id) => access.transactional_id(Operation::Write, id),
@@ -106,23 +129,23 @@ pub(super) fn handle(dispatcher: &Dispatcher, _: &mut Client, call: Call, reques
     }
     let questions = Questions::of(context, &access, call.version, &request);
     if questions.is_empty() {
-        return append(context, call, access, request, Verified::default(), throttle_time_ms);
+        return append(context, call, access, request, Verified::default(), allowance);
     }
     let context = Arc::clone(context);
     Answer::Exclusive(Box::pin(async move {
         let verified = questions.ask(&context).await;
-        append(&context, call, access, request, verified, throttle_time_ms).response().await
+        append(&context, call, access, request, verified, allowance).response().await
     }))
 }
 
-/// Appends the records and gives the answer of a client that is to be quiet for at least `throttle_time_ms`.
+/// Appends the records and gives the answer.
 fn append(
     context: &Arc<BrokerContext>,
     call: Call,
     access: Access,
     request: ProduceRequest,
     verified: Verified,
-    throttle_time_ms: i32,
+    Allowance { throttle_time_ms, is_overdrawn }: Allowance,
 ) -> Answer {
     let acks = request.acks;
     if !(-1..=1).contains(&acks) {
@@ -135,6 +158,7 @@ fn append(
         context: Arc::clone(context),
         access,
         is_admin,
+        is_overdrawn,
         version,
         acks,
         verified,
@@ -151,21 +175,14 @@ fn append(
         return finish(call, append, response, timeout);
     }
     Answer::Exclusive(Box::pin(async move {
-        let (turns, asker) = (&Arc::clone(&append.context).large_batches, Asker::from(&call));
-        if let Some(waits) = turns.wait_with(&asker, call.request_bytes) {
+        let (context, asker) = (Arc::clone(&append.context), Asker::from(&call));
+        if let Some(waits) = context.large_batches.wait_with(&asker, call.request_bytes) {
             let memory = Memory::of_process().charge(call.request_bytes);
-            let needs_schemas = append.large.iter().any(|large| large.replica.schema_validation().is_some());
-            let has_caught_up = needs_schemas && append.context.schemas.try_to_catch_up().await;
-            let patience = if has_caught_up { Patience::CaughtUp } else { Patience::Behind };
-            let first = turns.first_in_queue(&asker).await;
-            for large in std::mem::take(&mut append.large) {
-                // A request can have thousands of them: others come in between.
-                let turn = turns.next().await;
-                aside(|| append.large(large, patience, &mut response));
-                drop(turn);
-            }
+            let took = append.in_turns(&asker, &mut response).await;
+            let wait_ms = context.quotas.count_time(&call.principal, call.client_name(), took);
+            response.throttle_time_ms = response.throttle_time_ms.max(wait_ms);
             // The client's next request can begin while followers copy this one's records.
-            drop((waits, memory, first));
+            drop((waits, memory));
         } else {
             append.refuse_large(&mut response);
         }
@@ -282,11 +299,13 @@ struct Append {
     access: Access,
     /// Whether the client may write to internal topics.
     is_admin: bool,
+    /// See [`Allowance::is_overdrawn`].
+    is_overdrawn: bool,
     version: i16,
     acks: i16,
     verified: Verified,
     written_bytes: usize,
-    /// Bytes of the records that were checked, after decompression.
+    /// See [`AppendedRecords::work_bytes`].
     checked_bytes: u64,
     open: Vec<Open>,
     large: Vec<Large>,
@@ -346,6 +365,9 @@ impl Append {
         let Some(Records::Bytes(records)) = records else {
             return self.refused(index, ProduceRefusal::from(ErrorCode::InvalidRecord));
         };
+        if self.is_overdrawn {
+            return self.refused(index, replica.refuse_for_now(&records, OVER_QUOTA));
+        }
         if self.checked_bytes > CHECKED_QUICKLY_BYTES_MAX {
             return self.check_later(place, replica, records);
         }
@@ -378,7 +400,7 @@ impl Append {
     fn request(&self, (topic, partition): (usize, usize)) -> Result<ClientRequest, ErrorCode> {
         let verified = self.verified.of(topic, partition)?;
         let now_ms = BrokerContext::now_ms();
-        Ok(ClientRequest { acks: self.acks, version: self.version, verified, now_ms })
+        Ok(ClientRequest { acks: self.acks, version: self.version, verified, now_ms, has_turn: false })
     }
 
     /// Has the client send its large batches again, because too many wait already.
@@ -390,14 +412,64 @@ impl Append {
         }
     }
 
-    /// Appends records that take long to check, and completes the response.
-    fn large(&mut self, large: Large, patience: Patience, response: &mut ProduceResponse) {
+    /// Appends the batches that were left for later, one in each turn: a request can have thousands. Returns how long it has computed.
+    async fn in_turns(&mut self, asker: &Asker, response: &mut ProduceResponse) -> Duration {
+        let (context, mut took) = (Arc::clone(&self.context), Duration::ZERO);
+        let mut timed = |work: &mut dyn FnMut()| {
+            let began = Instant::now();
+            aside(work);
+            took += began.elapsed();
+        };
+        let first = context.small_batches.first_in_queue(asker).await;
+        for large in std::mem::take(&mut self.large) {
+            let _turn = context.small_batches.next().await;
+            timed(&mut || self.small(&large, response));
+        }
+        drop(first);
+        if self.large.is_empty() {
+            return took;
+        }
+        let needs_schemas = self.large.iter().any(|large| large.replica.schema_validation().is_some());
+        let has_caught_up = needs_schemas && context.schemas.try_to_catch_up().await;
+        let patience = if has_caught_up { Patience::CaughtUp } else { Patience::Behind };
+        let _first = context.large_batches.first_in_queue(asker).await;
+        for large in std::mem::take(&mut self.large) {
+            let _turn = context.large_batches.next().await;
+            timed(&mut || self.large(&large, patience, response));
+        }
+        took
+    }
+
+    /// Appends records and completes the response, unless they are large. Then they go back into the list.
+    fn small(&mut self, large: &Large, response: &mut ProduceResponse) {
         let Large { topic, partition, replica, records } = large;
-        let (place, length) = ((topic, partition), records.len());
+        let place = (*topic, *partition);
+        // If a request names a partition twice, its batches keep their order.
+        let is_behind = !self.large.is_empty();
+        let appended = self.request(place).ok().filter(|_| !is_behind).map(|request| {
+            append_quickly(
+                &self.context,
+                replica,
+                records.clone(),
+                &ClientRequest { has_turn: true, ..request },
+            )
+        });
+        if let Some(ClientAppend::Over(appended)) = appended {
+            let answer = self.appended(place, replica, records.len(), appended);
+            put(response, place, answer);
+        } else {
+            self.check_later(place, replica, records.clone());
+        }
+    }
+
+    /// Appends records that take long to check, and completes the response.
+    fn large(&mut self, large: &Large, patience: Patience, response: &mut ProduceResponse) {
+        let Large { topic, partition, replica, records } = large;
+        let (place, length) = ((*topic, *partition), records.len());
         let answer = match self.request(place) {
             Ok(request) => {
-                let appended = append_slowly(&self.context, &replica, records, &request, patience);
-                self.appended(place, &replica, length, appended)
+                let appended = append_slowly(&self.context, replica, records.clone(), &request, patience);
+                self.appended(place, replica, length, appended)
             }
             Err(code) => self.refused(replica.index(), ProduceRefusal::from(code)),
         };
@@ -415,7 +487,7 @@ impl Append {
         match appended {
             Ok(appended) => {
                 self.written_bytes = self.written_bytes.saturating_add(appended.written_bytes);
-                self.checked_bytes = self.checked_bytes.saturating_add(appended.plain_bytes);
+                self.checked_bytes = self.checked_bytes.saturating_add(appended.work_bytes);
                 let records = usize::try_from(appended.last_offset - appended.base_offset + 1).unwrap_or(0);
                 self.context.metrics.produced_bytes.inc_by(length as u64);
                 self.context.metrics.produced_records.inc_by(records as u64);

@@ -23,6 +23,7 @@ use ottla_wire::text::Text;
 use uuid::Uuid;
 
 use super::authorization::{Access, Operation};
+use super::fetch::early_pause_ms;
 use super::share_requests::{self, Outcomes, Said};
 use super::{Answer, Call, Client, Dispatcher, Response};
 use crate::context::BrokerContext;
@@ -67,12 +68,17 @@ pub(super) fn handle(
         if is_last {
             context.share.end_session(&session);
         }
-        let found = if is_last || request.is_renew_ack {
-            Vec::new()
+        // A client that is already above its quota gets no more records, also on a new connection.
+        let is_over_quota =
+            || context.quotas.try_count_bytes(QuotaKind::Fetch, &call.principal, call.client_name(), 0) > 0;
+        let found = if is_last || request.is_renew_ack || is_over_quota() {
+            Some(Vec::new())
         } else {
             read(&context, &call, fetch, !outcomes.is_empty()).await
         };
-        respond(&context, &call, &session, found, outcomes)
+        let pause_ms =
+            if found.is_none() { early_pause_ms(u64::try_from(request.max_wait_ms).unwrap_or(0)) } else { 0 };
+        respond(&context, &call, &session, found.unwrap_or_default(), outcomes).muted(pause_ms)
     }))
 }
 
@@ -184,7 +190,7 @@ async fn read(
     call: &Call,
     mut fetch: ShareFetch,
     has_said: bool,
-) -> Vec<SharePartitionAnswer> {
+) -> Option<Vec<SharePartitionAnswer>> {
     fetch.reader = call.reader();
     let access = context.access(call);
     let mut refused = Vec::new();
@@ -198,7 +204,7 @@ async fn read(
     if has_said || !refused.is_empty() {
         fetch.wait = Duration::ZERO;
     }
-    let mut found = context.share.fetch(&fetch).await;
+    let mut found = context.share.fetch(&fetch).await?;
     // ACLs may have changed during the wait. The member does not get the records, and its locks on them time out.
     let access = context.access(call);
     let of_group = access.group(Operation::Read, &fetch.group_id);
@@ -209,7 +215,7 @@ async fn read(
         }
     }
     found.append(&mut refused);
-    found
+    Some(found)
 }
 
 fn respond(

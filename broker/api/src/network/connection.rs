@@ -31,6 +31,7 @@ use super::authentication::{Admitted, Authentication};
 use super::frame_reader::{FrameError, FrameReader};
 use super::in_flight::{Arrived, Asked, InFlight, is_steady};
 use super::late_requests::LateRequests;
+use super::pace::{Pace, TURN_MAX};
 use super::request_clock::RequestClock;
 use super::stream::{Stream, WriteSide};
 use super::writer::Outbox;
@@ -142,6 +143,8 @@ pub(crate) async fn serve(
         stall: None,
         large: None,
         has_more: false,
+        pace: Pace::of(&client.principal, peer.ip()),
+        turn: Turn::Free,
         late: LateRequests::new(Instant::now()),
         may_be_late: false,
         waiting: FuturesOrdered::new(),
@@ -230,9 +233,23 @@ struct Connection {
     large: Option<Bytes>,
     /// Complete requests may be left in the reader: a limit, or the turn of others, came first.
     has_more: bool,
+    pace: Arc<Pace>,
+    turn: Turn,
     late: LateRequests,
     /// The next request waits until we know whether its client has given up.
     may_be_late: bool,
+}
+
+/// Whether a connection may use a worker for its next requests.
+enum Turn {
+    Free,
+    /// It waits behind the other connections of its client.
+    Queued,
+    Granted(Option<OwnedSemaphorePermit>),
+    /// Other connections come first. It keeps its client's place until then.
+    Over {
+        _place: Option<OwnedSemaphorePermit>,
+    },
 }
 
 /// How a connection went on that holds memory.
@@ -275,6 +292,10 @@ impl Connection {
             }
             let drained = self.outbox.is_empty() || self.outbox.write(&mut write_side).await?;
             self.clock.written(self.outbox.bytes());
+            if matches!(self.turn, Turn::Over { .. }) {
+                tokio::task::yield_now().await;
+                self.turn = Turn::Free;
+            }
             let may_read = self.may_dispatch();
             // No event tells of requests that have already arrived.
             let has_more = self.has_more && may_read;
@@ -282,7 +303,7 @@ impl Connection {
             let look_at = self.watch_memory();
             tokio::select! {
                 biased;
-                Some(arrived) = self.waiting.next(), if !self.waiting.is_empty() => {
+                Some(arrived) = self.pace.timed(self.waiting.next()), if !self.waiting.is_empty() => {
                     if self.authentication.is_long_over() {
                         return Err(Ending::Refused("the client's login expired while it waited".to_owned()));
                     }
@@ -315,6 +336,7 @@ impl Connection {
                     drop(turn);
                     ended?;
                 }
+                place = self.pace.place(), if matches!(self.turn, Turn::Queued) => self.turn = Turn::Granted(place),
                 () = sleep_until(look_at), if look_at.is_some() => self.check_stall()?,
                 () = &mut idle => {
                     if !self.has_asked && began_at.elapsed() >= FIRST_REQUEST_MAX && alarm.is_none() {
@@ -383,6 +405,7 @@ impl Connection {
                 let close = self.guest.leave().clone();
                 self.recipient =
                     Arc::new(Recipient::new(self.context.memory, &principal, self.address, close));
+                self.pace = Pace::of(&principal, self.address);
                 self.client.principal = Arc::new(principal);
                 self.reader.trust(self.context.frame_bytes_max, self.context.memory);
                 Answer::Ready(response)
@@ -400,6 +423,7 @@ impl Connection {
             && self.refusal.is_none()
             && self.muted_until.is_none()
             && self.large.is_none()
+            && matches!(self.turn, Turn::Free | Turn::Granted(_))
             && self.waiting.len() < IN_FLIGHT_REQUESTS_MAX
             && self.waiting_bytes < WAITING_BYTES_MAX
             && self.outbox.bytes() < UNWRITTEN_BYTES_MAX
@@ -490,9 +514,10 @@ impl Connection {
         let mut any = false;
         let bytes_max = self.outbox.bytes() + TURN_ANSWER_BYTES_MAX;
         self.has_more = true;
-        let mut now = None;
+        let (mut began, mut ended) = (None, None);
+        let mut is_long = false;
         for _ in 0..TURN_REQUESTS_MAX {
-            if !self.may_dispatch() || self.outbox.bytes() >= bytes_max {
+            if is_long || !self.may_dispatch() || self.outbox.bytes() >= bytes_max {
                 break;
             }
             let api = self.reader.next_api();
@@ -500,11 +525,20 @@ impl Connection {
                 self.muted_until = self.muted_until.max(Some(Instant::now() + MEMORY_PAUSE));
                 break;
             }
-            if let Some(api) = api.filter(|_| self.reader.has_frame())
-                && self.late.must_check(api, *now.get_or_insert_with(Instant::now))
-            {
-                self.may_be_late = true;
-                break;
+            if self.reader.has_frame() {
+                let now = *began.get_or_insert_with(Instant::now);
+                if !any
+                    && matches!(self.turn, Turn::Free)
+                    && !self.client.is_broker
+                    && self.pace.must_queue(now)
+                {
+                    self.turn = Turn::Queued;
+                    break;
+                }
+                if api.is_some_and(|api| self.late.must_check(api, now)) {
+                    self.may_be_late = true;
+                    break;
+                }
             }
             let Some(frame) = self.reader.next()? else {
                 self.has_more = false;
@@ -518,7 +552,17 @@ impl Connection {
             let asked = Asked::of(&frame);
             let answer = self.dispatch_timed(frame);
             self.take(answer, asked)?;
+            let now = *ended.insert(Instant::now());
+            is_long = began.is_some_and(|began| now.duration_since(began) >= TURN_MAX);
         }
+        if let Some((began, ended)) = began.zip(ended) {
+            self.pace.note_turn(began, ended);
+        }
+        self.turn = match std::mem::replace(&mut self.turn, Turn::Free) {
+            Turn::Granted(place) => Turn::Over { _place: place },
+            Turn::Free if is_long => Turn::Over { _place: None },
+            other => other,
+        };
         Ok(any)
     }
 

@@ -12,6 +12,7 @@ mod in_flight;
 mod late_requests;
 mod limits;
 mod listener;
+mod pace;
 mod request_clock;
 mod stream;
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::io::Write;
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -414,4 +415,51 @@ async fn clients_that_do_not_read_large_answers_keep_nobody_else_waiting() {
     let mut answer = vec![0; LARGE_BYTES];
     first.read_exact(&mut answer).await.unwrap_err();
     second.read_exact(&mut answer).await.unwrap();
+}
+
+/// Counts requests instead of time, so the speed of the machine does not matter.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_with_many_connections_and_slow_requests_gets_no_more_turns_than_another() {
+    const METADATA: u8 = 3;
+    const CONNECTIONS: usize = 90;
+    let slow_ones = Arc::new(AtomicUsize::new(0));
+    let counted = Arc::clone(&slow_ones);
+    let handler: Handler = Arc::new(move |_: &mut Client, frame: Bytes| {
+        if frame[1] == METADATA {
+            std::thread::sleep(Duration::from_millis(20));
+            counted.fetch_add(1, Ordering::Relaxed);
+        }
+        let mut encoder = Encoder::new();
+        encoder.i8(1);
+        Answer::Ready(Response { segments: encoder.finish(), ..Default::default() })
+    });
+    let server = Server::start(SecurityProtocol::Plaintext, &properties(&[]), handler).await;
+    let request = |api: u8| [0, 0, 0, 14, 0, api, 0, 0, 0, 0, 0, 1, 0xff, 0xff, 0, 0, 0, 0];
+    let ask = |stream: &mut std::net::TcpStream| {
+        stream.write_all(&request(18)).unwrap();
+        std::io::Read::read_exact(stream, &mut [0]).unwrap();
+    };
+    let mut streams = Vec::new();
+    for host in std::iter::repeat_n(77, CONNECTIONS).chain([78]) {
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, host], 0).into()).unwrap();
+        let mut stream = socket.connect(server.address).await.unwrap().into_std().unwrap();
+        stream.set_nonblocking(false).unwrap();
+        ask(&mut stream);
+        streams.push(stream);
+    }
+    let mut other = streams.pop().unwrap();
+    for stream in &mut streams {
+        stream.write_all(&request(METADATA).repeat(20)).unwrap();
+    }
+    let mut overtaken_by: Vec<usize> = (0..7)
+        .map(|_| {
+            let before = slow_ones.load(Ordering::Relaxed);
+            ask(&mut other);
+            slow_ones.load(Ordering::Relaxed) - before
+        })
+        .collect();
+    overtaken_by.sort_unstable();
+    assert!(overtaken_by[3] < CONNECTIONS / 5, "{overtaken_by:?}");
+    assert!(slow_ones.load(Ordering::Relaxed) < CONNECTIONS * 20, "the slow requests were over too early");
 }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
-use ottla_security::answer_files::OpenFiles;
+use ottla_security::fetch_budgets::Held;
 use ottla_security::recipient::AnswerCharge;
 use ottla_wire::encode::Segment;
 use rustix::net::{SendAncillaryBuffer, SendFlags};
@@ -58,7 +58,7 @@ pub(crate) struct Outbox {
     /// Memory of answers, each with the number of written bytes at which it is free.
     charges: VecDeque<(u64, AnswerCharge)>,
     /// The same for their files.
-    open_files: VecDeque<(u64, OpenFiles)>,
+    open_files: VecDeque<(u64, Held)>,
 }
 
 impl Outbox {

@@ -40,7 +40,11 @@ const MEASURES_MAX: usize = 100_000;
 /// What is remembered of a debt, as a multiple of the burst: one request far above the limit keeps those who share it quiet for no
 /// longer than that, by default a minute.
 const DEBT_MAX: f64 = 6.0;
-/// Likewise of time and connections, whose pauses are short.
+/// With a larger debt, a client's records are refused. It is smaller than [`DEBT_MAX`], so that every request counts.
+const OVERDRAFT_MAX: f64 = 3.0;
+/// Changes in old versions of requests are refused too if the client would have to wait longer than this for the earlier ones.
+const MUTATION_DEBT_MS_MAX: i32 = 60_000;
+/// What is remembered of a debt of time or connections, whose pauses are short.
 const SHORT_DEBT_MAX: f64 = 1.0;
 /// Measures of addresses that are kept; when all are in use, further addresses share one.
 const ADDRESSES_MAX: usize = 100_000;
@@ -106,6 +110,29 @@ impl Quotas {
         self.with_rate(kind, principal, client_id, |rate, limit, now_ms, windows| {
             rate.charge(bytes as f64, limit, now_ms, windows, DEBT_MAX)
         })
+    }
+
+    /// As [`Self::count_bytes`], for a Produce request. `Err`: it was not counted, because the client's debt is too large for so many
+    /// milliseconds. This happens only with `may_refuse`.
+    pub fn count_produced(
+        &self,
+        principal: &Principal,
+        client_id: &str,
+        bytes: u64,
+        may_refuse: bool,
+    ) -> Result<i32, i32> {
+        let mut is_refused = false;
+        let wait_ms =
+            self.with_rate(QuotaKind::Produce, principal, client_id, |rate, limit, now_ms, windows| {
+                let overdrawn_ms = rate.overdrawn_ms(limit, now_ms, windows, OVERDRAFT_MAX);
+                is_refused = may_refuse && overdrawn_ms > 0;
+                if is_refused {
+                    overdrawn_ms
+                } else {
+                    rate.charge(bytes as f64, limit, now_ms, windows, DEBT_MAX)
+                }
+            });
+        if is_refused { Err(wait_ms) } else { Ok(wait_ms) }
     }
 
     /// As [`Self::count_bytes`], before they are sent: with a time they are not counted, and must not be sent.
@@ -207,7 +234,7 @@ fn entry<K: Eq + std::hash::Hash, M: Default>(
 pub struct Mutations {
     quotas: Arc<Quotas>,
     limit: Option<(f64, Sharers)>,
-    /// The client's version of the request knows THROTTLING_QUOTA_EXCEEDED; an older one is only slowed down.
+    /// The client's version of the request knows THROTTLING_QUOTA_EXCEEDED; an older one is slowed down first.
     strict: bool,
     throttle_time_ms: i32,
 }
@@ -222,11 +249,9 @@ impl Mutations {
         let kind = QuotaKind::ControllerMutation;
         let key = (kind, sharers.clone());
         let bucket = entry(&mut buckets, key, MEASURES_MAX, (kind, Sharers::default()), is_idle);
-        if self.strict {
-            self.throttle_time_ms = bucket.throttle_time_ms(*limit, now_ms, windows);
-            if self.throttle_time_ms > 0 {
-                return false;
-            }
+        self.throttle_time_ms = bucket.throttle_time_ms(*limit, now_ms, windows);
+        if self.throttle_time_ms > if self.strict { 0 } else { MUTATION_DEBT_MS_MAX } {
+            return false;
         }
         bucket.take(f64::from(changes), *limit, now_ms, windows);
         if !self.strict {
@@ -324,6 +349,18 @@ mod tests {
         let mut old = quotas.mutations(&u, "c", false);
         assert!(old.try_take(1) && old.throttle_time_ms() > 0);
         assert!(quotas.mutations(&u, "other", true).try_take(1_000));
+    }
+
+    #[test]
+    fn a_client_that_never_waits_is_refused_in_the_end() {
+        let u = Principal::user("u");
+        let quotas = limited(&[("user", Some("u"))], "producer_byte_rate", 100_000.0);
+        let taken = (0..100).filter(|_| quotas.count_produced(&u, "c", 900_000, true).is_ok()).count();
+        assert_eq!(taken, 5, "the burst, three more, and the request that has exceeded them");
+        assert!(quotas.count_produced(&u, "c", 1, true).is_err_and(|wait_ms| wait_ms > 0));
+        assert!(quotas.count_produced(&u, "c", 1, false).is_ok());
+        let quotas = limited(&[("user", Some("u"))], "controller_mutation_rate", 1.0);
+        assert_eq!((0..100).filter(|_| quotas.mutations(&u, "c", false).try_take(20)).count(), 4);
     }
 
     #[test]

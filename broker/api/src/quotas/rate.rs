@@ -109,6 +109,16 @@ impl Rate {
         self.wait_ms(over, limit, now_ms, windows)
     }
 
+    /// How long it takes until the debt is at most so many times the burst, in milliseconds; 0: it is already.
+    pub fn overdrawn_ms(&mut self, limit: f64, now_ms: u64, windows: Windows, debt_max: f64) -> i32 {
+        if limit <= 0.0 {
+            return 0;
+        }
+        self.give_back(limit, now_ms, windows);
+        let over = self.sum() - windows.burst(limit) * (1.0 + debt_max);
+        if over > 0.0 { self.wait_ms(over, limit, now_ms, windows) } else { 0 }
+    }
+
     /// When something was last counted.
     pub fn last_ms(&self) -> u64 {
         self.last_ms

@@ -10,10 +10,10 @@ use ottla_coordinator::share_state::ShareKey;
 use ottla_link::log_limit::LogLimit;
 use ottla_partitions::read::FetchPartition;
 use ottla_partitions::waiter::{FetchInterest, InterestKind};
-use ottla_partitions::{FetchResult, Isolation, Partition, PartitionTraffic};
-use ottla_security::answer_files::Reader;
+use ottla_partitions::{FetchResult, Isolation, Partition, PartitionTraffic, ReadSlice};
+use ottla_security::fetch_budgets::Reader;
 use ottla_wire::error_code::ErrorCode;
-use ottla_wire::records::{Batch, Batches, ControlRecord, EndTransaction};
+use ottla_wire::records::{Batch, BatchHeader, Batches, ControlRecord, EndTransaction, HEADER_BYTES};
 use ottla_wire::text::Text;
 use tokio::time::Instant;
 
@@ -23,6 +23,9 @@ use super::settings::GroupSettings;
 
 /// What is read of one partition at a time, in bytes: the batches are looked at here before they are sent.
 pub(super) const READ_BYTES_MAX: usize = 1024 * 1024;
+
+/// A fetch that has found records stops when it has read so many bytes. It may send only a few of them.
+const LOOKED_AT_BYTES_MAX: usize = 16 * READ_BYTES_MAX;
 
 /// A ShareFetch, as far as reading goes.
 #[derive(Debug, Clone)]
@@ -71,12 +74,21 @@ pub struct SharePartitionAnswer {
     pub records: Option<RecordRange>,
     /// What the member has now.
     pub acquired: Vec<AcquiredRecords>,
+    /// Bytes that were read to find them.
+    pub looked_at_bytes: usize,
 }
 
 impl SharePartitionAnswer {
     /// An error without more.
     pub fn refused(partition: SessionPartition, error: ErrorCode) -> Self {
-        Self { partition, error, current_leader: None, records: None, acquired: Vec::new() }
+        Self {
+            partition,
+            error,
+            current_leader: None,
+            records: None,
+            acquired: Vec::new(),
+            looked_at_bytes: 0,
+        }
     }
 }
 
@@ -101,8 +113,8 @@ impl Drop for Interested<'_> {
 
 impl ShareService {
     /// Answers after as long a wait as the request allows, when there is nothing to tell. Partitions without anything to
-    /// tell are not in the answer.
-    pub async fn fetch(self: &Arc<Self>, fetch: &ShareFetch) -> Vec<SharePartitionAnswer> {
+    /// tell are not in the answer. `None`: there is nothing, and the fetch cannot wait, because too many do.
+    pub async fn fetch(self: &Arc<Self>, fetch: &ShareFetch) -> Option<Vec<SharePartitionAnswer>> {
         let deadline = Instant::now() + fetch.wait;
         let mut interested = Interested {
             service: self,
@@ -112,25 +124,29 @@ impl ShareService {
         };
         let mut found: Vec<SharePartitionAnswer> = Vec::new();
         let session = SessionKey { group_id: fetch.group_id.clone(), member_id: fetch.member_id.clone() };
+        let mut wait = fetch.reader.wait_for(fetch.partitions.len());
         loop {
             if !self.sessions.lock().contains(&session) {
-                return found; // Who waits after that would get records that nobody takes back.
+                return Some(found); // Who waits after that would get records that nobody takes back.
             }
             // The first look loads what is not here yet; to wait for more bytes, nothing may be given before.
-            if fetch.bytes_min <= 1 || Instant::now() >= deadline || self.has_enough(fetch) {
+            if fetch.bytes_min <= 1 || wait.is_none() || Instant::now() >= deadline || self.has_enough(fetch)
+            {
                 self.look(fetch, &mut found);
             }
             if !found.is_empty() || Instant::now() >= deadline {
-                return found;
+                return Some(found);
             }
+            let next_look =
+                wait.as_mut()?.next_look(if fetch.bytes_min > 1 { fetch.partitions.len() } else { 0 });
             if interested.of.is_empty() && !fetch.partitions.is_empty() {
                 self.register(fetch, &mut interested);
                 if !interested.of.is_empty() {
                     continue; // What came before that has to be seen.
                 }
             }
-            if tokio::time::timeout_at(deadline, interested.interest.woken()).await.is_err() {
-                return found;
+            if !interested.interest.woken_between(next_look, deadline).await {
+                return Some(found);
             }
         }
     }
@@ -207,8 +223,13 @@ impl ShareService {
         let mut records_left = fetch.wanted.records_max;
         let mut bytes_left = fetch.bytes_max;
         let mut files_left = fetch.reader.files_left();
+        let mut looked_at_bytes = 0;
         for partition in &fetch.partitions {
-            if records_left <= 0 || bytes_left == 0 || files_left == 0 {
+            if records_left <= 0
+                || bytes_left == 0
+                || files_left == 0
+                || looked_at_bytes >= LOOKED_AT_BYTES_MAX
+            {
                 break;
             }
             let (replica, leader_epoch) = match self.led(*partition) {
@@ -225,6 +246,7 @@ impl ShareService {
             records_left -= answer.acquired.iter().map(|part| part.last - part.first + 1).sum::<i64>();
             bytes_left =
                 bytes_left.saturating_sub(answer.records.as_ref().map_or(0, |records| records.length));
+            looked_at_bytes += answer.looked_at_bytes;
             files_left -= usize::from(answer.records.is_some());
             found.push(answer);
         }
@@ -291,8 +313,8 @@ impl ShareService {
         }
         machine.log_starts_at(result.log_start_offset);
         let slice = result.slice.as_ref()?;
-        let bytes = match slice.to_bytes() {
-            Ok(bytes) => bytes,
+        let batches = match heads(slice) {
+            Ok(batches) => batches,
             Err(error) => {
                 static UNREADABLE: LogLimit = LogLimit::of_troubles();
                 if let Some(left_out) = UNREADABLE.line(&live.key.coordinator_key()) {
@@ -302,7 +324,6 @@ impl ShareService {
                 return Some(SharePartitionAnswer::refused(partition, ErrorCode::KafkaStorageError));
             }
         };
-        let batches: Vec<Batch> = Batches::new(bytes).map_while(Result::ok).collect();
         let fetched = fetched(&batches, &result);
         let now_ms = self.clock.monotonic_ms();
         let acquired = machine.acquire(now_ms, &fetch.member_id.detached(), offset, &fetched, wanted);
@@ -311,11 +332,11 @@ impl ShareService {
         self.counters.acquired_records.add(records.sum());
         // Only the batches that something was taken of are sent.
         let before = batches.iter().take_while(|batch| batch.header.last_offset() < first);
-        let skipped: usize = before.map(|batch| batch.bytes().len()).sum();
+        let skipped: usize = before.map(|batch| batch.header.total_length()).sum();
         let taken = batches
             .iter()
             .filter(|batch| batch.header.last_offset() >= first && batch.header.base_offset <= last);
-        let length = taken.map(|batch| batch.bytes().len()).sum();
+        let length = taken.map(|batch| batch.header.total_length()).sum();
         let records = RecordRange {
             file: Arc::clone(&slice.file),
             position: slice.position + skipped as u64,
@@ -328,6 +349,7 @@ impl ShareService {
             current_leader: None,
             records: Some(records),
             acquired,
+            looked_at_bytes: slice.length.min(READ_BYTES_MAX),
         })
     }
 }
@@ -352,8 +374,26 @@ pub(super) fn read(replica: &Partition, offset: i64, isolation: Isolation, bytes
     })
 }
 
+/// What a share group needs to know of a batch.
+struct Head {
+    header: BatchHeader,
+    is_abort: bool,
+}
+
+/// Of a batch that is larger than [`READ_BYTES_MAX`], this reads only the header. Such a batch comes alone, and is no marker.
+fn heads(slice: &ReadSlice) -> std::io::Result<Vec<Head>> {
+    if slice.length > READ_BYTES_MAX {
+        let bytes = ReadSlice { length: HEADER_BYTES, ..slice.clone() }.to_bytes()?;
+        let header = BatchHeader::parse(&bytes).map_err(std::io::Error::other)?;
+        return Ok(vec![Head { header, is_abort: false }]);
+    }
+    let head =
+        |batch: Batch| Head { header: batch.header, is_abort: batch.header.is_control() && is_abort(&batch) };
+    Ok(Batches::new(slice.to_bytes()?).map_while(Result::ok).map(head).collect())
+}
+
 /// The batches as the machine sees them. Of aborted transactions, known with read committed, nobody gets anything.
-fn fetched(batches: &[Batch], result: &FetchResult) -> Vec<FetchedBatch> {
+fn fetched(batches: &[Head], result: &FetchResult) -> Vec<FetchedBatch> {
     let mut aborted = result.aborted.clone().unwrap_or_default();
     aborted.sort_by_key(|(_, first_offset)| std::cmp::Reverse(*first_offset));
     let mut open = std::collections::BTreeSet::new();
@@ -363,7 +403,7 @@ fn fetched(batches: &[Batch], result: &FetchResult) -> Vec<FetchedBatch> {
         while aborted.last().is_some_and(|(_, first_offset)| *first_offset <= header.last_offset()) {
             open.extend(aborted.pop().map(|(producer_id, _)| producer_id));
         }
-        if header.is_control() && is_abort(batch) {
+        if batch.is_abort {
             open.remove(&header.producer_id);
         }
         let is_aborted = header.is_transactional() && open.contains(&header.producer_id);

@@ -176,12 +176,12 @@ async fn a_fetch_ends_with_its_session_and_leaves_no_share_partitions_behind() {
     service.session_fetch(&key, begin).unwrap();
     let waiting = tokio::spawn({
         let (service, fetch) = (Arc::clone(&service), fetch(PATIENCE * 100));
-        async move { service.fetch(&fetch).await.len() }
+        async move { service.fetch(&fetch).await.unwrap().len() }
     });
     while service.counts().partitions == 0 {
         tokio::task::yield_now().await;
     }
-    assert!(service.fetch(&fetch(Duration::ZERO)).await.is_empty());
+    assert!(service.fetch(&fetch(Duration::ZERO)).await.unwrap().is_empty());
     assert_eq!(service.counts().partitions, 1, "the session goes on");
     service.end_session(&key);
     assert_eq!(tokio::time::timeout(PATIENCE, waiting).await.unwrap().unwrap(), 0);

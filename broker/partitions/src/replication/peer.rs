@@ -25,7 +25,7 @@ use ottla_security::sasl::client::ClientAuthentication;
 
 /// Largest answer of another broker, in bytes. A fetch returns at most `max_bytes` and one more batch; a larger answer cannot be
 /// Kafka's protocol.
-const ANSWER_BYTES_MAX: usize = 256 << 20;
+const ANSWER_BYTES_MAX: usize = 2 * crate::rules::BATCH_BYTES_MAX;
 
 /// After this time, we give up a connection attempt and start a new one. During a network partition, the operating system retries
 /// less and less often, and would notice much too late that the network works again.

@@ -495,7 +495,7 @@ impl ValidatedBatch {
                 let limit = rules.max_message_bytes;
                 let name = codec.name();
                 let message = format!(
-                    "the batch compressed with {name} is larger than the topic's max.message.bytes of {limit}"
+                    "the batch compressed with {name} is larger than the limit of {limit} bytes (max.message.bytes)"
                 );
                 Refusal::new(RefusalReason::TooLarge, message)
             }
