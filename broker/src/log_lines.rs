@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 const REACHED_BY_CLIENTS: [&str; 4] = ["admin/src", "api/src", "coordinator_runtime/src", "security/src"];
 
 /// Lines without a limit, by their texts.
-const UNLIMITED: [&str; 19] = [
+const UNLIMITED: [&str; 20] = [
     // The audit log names every change. A change costs an entry in the log of the cluster, and needs a right.
     "{deed}",
     "ACL removed",
@@ -16,6 +16,7 @@ const UNLIMITED: [&str; 19] = [
     "SCRAM credentials changed",
     "delegation token changed",
     "schema registry changed",
+    "took over the tiered storage of another cluster",
     // Files and properties change, not requests.
     "reloaded the security settings",
     "cannot reload the security settings; keeping the old ones",

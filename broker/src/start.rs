@@ -68,7 +68,9 @@ impl Start<'_> {
         background::start(manager, self.tasks, self.stop);
         self.tasks.spawn(fetcher::run(Arc::clone(manager), self.stop.child_token()));
         self.tasks.spawn(predecessors::run(Arc::clone(manager), self.stop.child_token()));
-        tier::start(manager, self.context.controller.clone(), self.tasks, self.stop);
+        let groups = Arc::clone(&self.context.groups);
+        let offsets = Arc::new(move |partition| groups.offsets_in(partition));
+        tier::start(manager, self.context.controller.clone(), offsets, self.tasks, self.stop);
         let client = Arc::new(self.context.controller.clone());
         self.tasks.spawn(isr_updates::run(Arc::clone(manager), client, self.stop.child_token()));
     }

@@ -76,6 +76,11 @@ impl Admin {
         Ok(Self { client, server: server.to_owned(), timeout })
     }
 
+    /// For calls that take longer than others.
+    pub(crate) fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
+    }
+
     fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         request.set_timeout(self.timeout);
@@ -326,10 +331,19 @@ impl Admin {
     /// Compares a partition that this node leads with tiered storage.
     pub(crate) async fn check_tier(
         &mut self,
-        partition: proto::PartitionRef,
+        request: proto::CheckTierRequest,
     ) -> Result<proto::CheckTierReply, Failure> {
-        let request = self.request(partition);
+        let request = self.request(request);
         self.client.check_tier(request).await.map(tonic::Response::into_inner).map_err(|s| self.refusal(&s))
+    }
+
+    /// One step of a recovery from tiered storage.
+    pub(crate) async fn recover_tier(
+        &mut self,
+        request: proto::RecoverTierRequest,
+    ) -> Result<proto::RecoverTierReply, Failure> {
+        let request = self.request(request);
+        self.client.recover_tier(request).await.map(tonic::Response::into_inner).map_err(|s| self.refusal(&s))
     }
 
     /// What this node holds on disk.

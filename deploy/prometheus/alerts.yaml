@@ -243,6 +243,25 @@ groups:
           description: Its disks fill up, and consumers cannot read old records.
           runbook: docs/runbook.md#ottlatierisdown
 
+      - alert: OttlaTierBelongsToAnotherCluster
+        expr: ottla_tier_store_foreign == 1
+        for: 15m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} may not write to tiered storage"
+          description: Another cluster owns the store, or a recovery is not finished. The disks fill up.
+          runbook: docs/runbook.md#ottlatierbelongstoanothercluster
+
+      - alert: OttlaTierMissesNewRecords
+        # Twice the default of ottla.tier.upload.interval.ms.
+        expr: ottla_tier_unstored_seconds > 7200
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} has records that have waited for their upload for over two hours"
+          description: If you lose the cluster now, you cannot recover them from tiered storage.
+          runbook: docs/runbook.md#ottlatiermissesnewrecords
+
       - alert: OttlaTierFallsBehind
         expr: min_over_time(ottla_tier_copy_lag_bytes[30m]) > min_over_time(ottla_tier_copy_lag_bytes[30m] offset 30m)
         for: 1h

@@ -158,7 +158,27 @@ tests:
       - {series: 'ottla_tier_copy_lag_bytes{job="ottla", instance="a"}', values: "0+1000x130"}
       - {series: 'ottla_tier_copy_lag_bytes{job="ottla", instance="b"}', values: "0+1000x25 0+1000x25 0+1000x25 0+1000x25 0+1000x25"}
       - {series: 'ottla_tier_unreadable_objects_total{job="ottla", instance="a"}', values: "0x5 1x20"}
+      - {series: 'ottla_tier_store_foreign{job="ottla", instance="a"}', values: "1x20"}
+      - {series: 'ottla_tier_store_foreign{job="ottla", instance="b"}', values: "1x5 0x15"}
+      - {series: 'ottla_tier_unstored_seconds{job="ottla", instance="a"}', values: "7300+60x20"}
+      - {series: 'ottla_tier_unstored_seconds{job="ottla", instance="b"}', values: "2400+60x20"}
     alert_rule_test:
+      - alertname: OttlaTierBelongsToAnotherCluster
+        eval_time: 18m
+        exp_alerts:
+          - exp_labels: {job: ottla, instance: a, severity: page}
+            exp_annotations:
+              summary: a may not write to tiered storage
+              description: Another cluster owns the store, or a recovery is not finished. The disks fill up.
+              runbook: docs/runbook.md#ottlatierbelongstoanothercluster
+      - alertname: OttlaTierMissesNewRecords
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {job: ottla, instance: a, severity: ticket}
+            exp_annotations:
+              summary: a has records that have waited for their upload for over two hours
+              description: If you lose the cluster now, you cannot recover them from tiered storage.
+              runbook: docs/runbook.md#ottlatiermissesnewrecords
       - alertname: OttlaTierIsDown
         eval_time: 15m
         exp_alerts:

@@ -7,6 +7,7 @@
 //! | `ottla.raft.v1` | controllers, to talk to each other | `ottla/raft.proto` |
 //! | `ottla.admin.v1` | the `ottla` command, to talk to any node | `ottla/admin.proto` |
 //! | `ottla.take_over.v1` | nodes that take over a Kafka cluster, to talk to controllers | `ottla/take_over.proto` |
+//! | `ottla.tier.v1` | brokers, for their notes in tiered storage | `ottla/tier.proto` |
 #![allow(missing_docs, reason = "generated code; the .proto files carry the documentation")]
 #![allow(clippy::pedantic, clippy::allow_attributes_without_reason, reason = "generated code")]
 
@@ -38,6 +39,11 @@ pub mod ottla {
             tonic::include_proto!("ottla.take_over.v1");
         }
     }
+    pub mod tier {
+        pub mod v1 {
+            tonic::include_proto!("ottla.tier.v1");
+        }
+    }
 }
 
 pub mod transport;
@@ -59,6 +65,8 @@ pub use ottla::metadata::v1 as metadata;
 pub use ottla::raft::v1 as raft;
 /// Nodes that take over the disks of a Kafka cluster.
 pub use ottla::take_over::v1 as take_over;
+/// What a cluster notes in tiered storage.
+pub use ottla::tier::v1 as tier;
 
 /// All descriptors, for gRPC reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptor.bin"));

@@ -28,6 +28,7 @@ def pytest_addoption(parser):
     parser.addoption("--ottla", default=str(ROOT / "target" / "release" / "ottla"), help="the binary of Ottla")
     parser.addoption("--kills", type=int, default=2, help="how often test_streams.py kills a broker under exactly_once_v2")
     parser.addoption("--gigabytes", type=float, default=1.5, help="how much is on the disks when test_adopt_cluster.py measures the time")
+    parser.addoption("--minutes", type=float, default=2, help="for how long test_tiered_faults.py causes faults")
     parser.addoption("--long", action="store_true", help="also run the tests that take long to install or to run")
 
 

@@ -1,72 +1,25 @@
 """Tiered storage against a server that speaks the S3 protocol (moto), also while that server refuses everything."""
-import logging
 import os
-import threading
 import time
 import urllib.request
 
 import pytest
-import servers
 from confluent_kafka import Consumer, Producer, TopicPartition
-from conftest import _await_cluster, _cluster
 from programs import eventually
+from s3_store import MIB, TIERED, Store
 
 pytestmark = [pytest.mark.long, pytest.mark.ottla_only]
-
-MIB = 1 << 20
-TIERED = {"remote.storage.enable": "true", "local.retention.bytes": 1}
-
-
-class Store:
-    """The server, in this process. While `refuses` is set, it answers 503."""
-
-    def __init__(self):
-        import boto3
-        from moto.server import DomainDispatcherApplication, create_backend_app
-        from werkzeug.serving import make_server
-
-        logging.getLogger("werkzeug").setLevel(logging.ERROR)
-        self.refuses, self.requests = False, []
-        s3 = DomainDispatcherApplication(create_backend_app)
-
-        def application(request, start):
-            self.requests.append(request["REQUEST_METHOD"])
-            if not self.refuses:
-                return s3(request, start)
-            start("503 Slow Down", [("Content-Type", "application/xml")])
-            return [b"<Error><Code>SlowDown</Code></Error>"]
-
-        self.server = make_server("127.0.0.1", servers.free_ports(1)[0], application, threaded=True)
-        threading.Thread(target=self.server.serve_forever, daemon=True).start()
-        self.endpoint = f"http://127.0.0.1:{self.server.port}"
-        self.client = boto3.client("s3", "us-east-1", endpoint_url=self.endpoint, aws_access_key_id="a", aws_secret_access_key="b")
-        self.client.create_bucket(Bucket="records")
-
-    def sizes(self):
-        return [found["Size"] for found in self.client.list_objects_v2(Bucket="records", Prefix="cluster/").get("Contents", [])]
 
 
 @pytest.fixture
 def store():
-    store = Store()
-    yield store
-    store.server.shutdown()
+    with Store() as store:
+        yield store
 
 
 @pytest.fixture
-def cluster(pytestconfig, store, tmp_path):
-    keys = tmp_path / "credentials"
-    keys.write_text("[default]\naws_access_key_id = a\naws_secret_access_key = b\n")
-    properties = {
-        "remote.log.storage.system.enable": "true",
-        "ottla.tier.url": "s3://records/cluster",
-        "ottla.tier.endpoint": store.endpoint,
-        "ottla.tier.credentials.file": keys,
-        "remote.log.manager.task.interval.ms": 300,
-        "log.retention.check.interval.ms": 300,
-    }
-    with _cluster(pytestconfig, 3, **properties) as cluster:
-        _await_cluster(cluster)
+def cluster(pytestconfig, store):
+    with store.cluster(pytestconfig) as cluster:
         yield cluster
 
 
@@ -97,13 +50,13 @@ def await_only_active_segments(cluster, topic):
 
 
 def test_a_large_segment_goes_up_in_pieces_and_is_deleted_with_its_topic(cluster, store):
-    topic = cluster.topic(**TIERED, **{"segment.bytes": 70 * MIB})
+    topic = cluster.topic(**TIERED, **{"segment.bytes": 140 * MIB})
     store.requests.clear()
-    values = produce(cluster, topic, 750)
+    values = produce(cluster, topic, 1500)
     await_only_active_segments(cluster, topic)
     # Begin, two pieces, complete; and each follower looks for the object.
-    assert sorted(store.requests) == ["HEAD", "HEAD", "POST", "POST", "PUT", "PUT"]
-    assert [size // MIB for size in store.sizes()] == [69]
+    assert sorted(store.requests_for_records()) == ["HEAD", "HEAD", "POST", "POST", "PUT", "PUT"]
+    assert [size // MIB for size in store.sizes()] == [139]
     cluster.kill(cluster.leader(topic))
     assert consume(cluster, topic, 0, len(values)) == values
     admin = cluster.admin()
@@ -115,13 +68,13 @@ def test_new_records_do_not_wait_for_a_store_that_is_down(cluster, store):
     topic = cluster.topic(**TIERED, **{"segment.bytes": MIB})
     old = produce(cluster, topic, 35)
     await_only_active_segments(cluster, topic)
-    store.refuses = True
+    store.fault = "refuses"
     new = produce(cluster, topic, 35)
     metrics = f"http://127.0.0.1:{cluster.http[cluster.leader(topic) - 1]}/metrics"
     eventually(60, "the outage is reported", lambda: b"ottla_tier_store_up 0" in urllib.request.urlopen(metrics).read())
     assert consume(cluster, topic, 35, 35) == new
     assert consume(cluster, topic, 0, 1, seconds=3) == [], "it neither gets records nor skips them"
-    store.refuses = False
+    store.fault = None
     await_only_active_segments(cluster, topic)
     assert consume(cluster, topic, 0, 70) == old + new
     admin = cluster.admin()

@@ -96,6 +96,7 @@ questions! {
     AssignReplicasToDirectories => AssignReplicasToDirectories(AssignReplicasToDirectoriesReply),
     ReportLogs => ReportLogs(ReportLogsReply),
     ReportDeletedFolders => ReportDeletedFolders(ReportDeletedFoldersReply),
+    RestoreTopics => RestoreTopics(CreateTopicsReply),
     UnregisterController => UnregisterController(UnregisterControllerReply),
 }
 

@@ -273,6 +273,18 @@ impl Partition {
         if !state.machine.is_leader() || is_other_epoch || !self.shared.grant.now().has_lease() {
             return Err(Self::not_leader(state));
         }
+        if self.is_read_only() {
+            // For the coordinator, the transaction has ended here. It cannot have had records.
+            let code = if matches!(mode.admission, Admission::Marker(_)) {
+                ErrorCode::InvalidProducerEpoch
+            } else {
+                ErrorCode::PolicyViolation
+            };
+            let message =
+                "this cluster only reads the topic from the tiered storage of another (ottla.tier.read.only)"
+                    .to_owned();
+            return Err(ProduceRefusal { message, ..ProduceRefusal::from(code) });
+        }
         if mode.acks == -1 && !state.machine.can_accept_acks_all() {
             return Err(ProduceRefusal {
                 message: format!(

@@ -41,8 +41,8 @@ impl Partition {
         if !state.machine.is_leader() || !self.shared.grant.now().has_lease() {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
-        if self.loaded_rules().is_only_compacted() {
-            // Readers of a compacted topic rely on the last record of each key.
+        // Readers of a compacted topic rely on the last record of each key.
+        if self.loaded_rules().is_only_compacted() || self.is_read_only() {
             return Err(ErrorCode::PolicyViolation);
         }
         let high_watermark = state.machine.high_watermark();

@@ -28,6 +28,7 @@ impl ReplicaManager {
         let mut has_applied = self.applying.lock();
         let old = self.image.swap(Arc::clone(new));
         *self.shared.others.lock() = self.others_with_a_lease(&old, new);
+        self.tell_store_of_cluster(new);
         let changes = Changes::between(&old, new, delta.filter(|_| *has_applied));
         let is_first = !std::mem::replace(&mut *has_applied, true);
         if is_first {
@@ -172,7 +173,7 @@ impl ReplicaManager {
             Arc::clone(rules),
             log,
             log_dir,
-            checkpointed,
+            (checkpointed, ottla_metadata::tier::recovered(&self.image(), topic_id.into(), index)),
         );
         let mut state = replica.lock();
         (state.is_short, state.was_never_flushed) = (is_short, was_never_flushed);

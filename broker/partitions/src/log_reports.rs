@@ -80,13 +80,21 @@ fn warning(report: &ReplicaLog) -> Option<&'static str> {
 
 impl Partition {
     fn log_end(&self) -> i64 {
-        self.lock().log.as_deref().map_or(-1, ottla_log::Log::end_offset)
+        self.own_end(self.lock().log.as_deref())
+    }
+
+    /// The end of the log, or 0 while all its records are those of another cluster in tiered storage. An emptied disk has those too.
+    fn own_end(&self, log: Option<&ottla_log::Log>) -> i64 {
+        let Some(end) = log.map(ottla_log::Log::end_offset) else { return -1 };
+        let has_only_theirs = self.is_read_only()
+            || self.recovered.as_ref().is_some_and(|recovered| recovered.end_offset == end);
+        if has_only_theirs { 0 } else { end }
     }
 
     fn report_log(&self, partition: &PartitionImage) -> ReplicaLog {
         let state = self.lock();
         let log = state.log.as_deref();
-        let log_end = log.map_or(-1, ottla_log::Log::end_offset);
+        let log_end = self.own_end(log);
         // Waiting helps when a disk is not mounted or another replica may return. Here the file is there, and there is nobody else.
         let is_all_that_is_left = log_end == 0 && state.was_never_flushed && partition.replicas.len() == 1;
         ReplicaLog {

@@ -15,6 +15,7 @@ use ottla_coordinator::transaction::verification::Verifications;
 use ottla_link::Clock;
 use ottla_log::{Log, LogError};
 use ottla_metadata::image::PartitionImage;
+use ottla_proto::tier::Recovered;
 use ottla_replica::{Assignment, Effect, Effects, Input, PartitionMachine, Rivals};
 use parking_lot::{Mutex, MutexGuard};
 use uuid::Uuid;
@@ -115,6 +116,8 @@ pub struct Partition {
     pub traffic: Arc<PartitionTraffic>,
     /// Wall clock of the last sync by `flush.ms`; `i64::MIN`: it was not looked at yet.
     pub(super) flushed_ms: AtomicI64,
+    /// What the store had of it when this cluster took the place of a lost one.
+    pub(crate) recovered: Option<Recovered>,
     state: Mutex<State>,
 }
 
@@ -127,14 +130,14 @@ impl Partition {
         rules: Arc<Rules>,
         mut log: Option<Box<Log>>,
         log_dir: Arc<LogDir>,
-        checkpointed: Option<Checkpointed>,
+        (checkpointed, recovered): (Option<Checkpointed>, Option<Recovered>),
     ) -> Self {
         let options = rules.machine_options(&shared.options);
-        let tier = log.as_deref_mut().and_then(|log| ReplicaTier::open(log, rules.tier()));
-        let high_watermark = log.as_ref().zip(checkpointed).map_or(0, |(log, checkpointed)| {
-            checkpointed
-                .high_watermark
-                .clamp(log.log_start_offset(), log.end_offset().max(log.log_start_offset()))
+        let tier =
+            log.as_deref_mut().and_then(|log| ReplicaTier::open(log, rules.tier(), recovered.as_ref()));
+        let high_watermark = log.as_ref().map_or(0, |log| {
+            let known = checkpointed.map_or(0, |checkpointed| checkpointed.high_watermark);
+            known.clamp(log.log_start_offset(), log.end_offset().max(log.log_start_offset()))
         });
         if let Some(log) = &mut log {
             // The machine tells of changes only: transactions that ended below are stable from the start.
@@ -171,6 +174,7 @@ impl Partition {
             deleted: AtomicBool::new(false),
             traffic: Arc::default(),
             flushed_ms: AtomicI64::new(i64::MIN),
+            recovered,
             state: Mutex::new(state),
         }
     }
@@ -404,7 +408,7 @@ impl Partition {
             return false;
         }
         log.update_high_watermark(state.machine.high_watermark());
-        state.tier = ReplicaTier::open(&mut log, self.rules().tier());
+        state.tier = ReplicaTier::open(&mut log, self.rules().tier(), self.recovered.as_ref());
         state.log = Some(log);
         state.unusable = None;
         state.log_dir = log_dir;

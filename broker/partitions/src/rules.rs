@@ -139,6 +139,7 @@ fn tier_rules(topic: &TopicConfig, new_replicas_skip_store: bool) -> Option<Tier
         local_retention: both(|limits| limits.local_retention),
         copy_lag: (!tier.is_copy_disabled).then(|| both(|limits| limits.copy_lag)),
         new_replicas_skip_store,
+        upload_interval_ms: Some(tier.upload_interval_ms).filter(|ms| *ms >= 0 && !tier.is_copy_disabled),
     })
 }
 

@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use crate::index::{Part, TierIndex};
 use crate::name::ObjectName;
+use crate::shared::SharedName;
 
 /// Why some records cannot be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -12,6 +13,8 @@ pub enum Fault {
     Missing(ObjectName),
     /// Their object has another size than when it was uploaded.
     WrongSize(ObjectName),
+    /// The store does not have the shared object with their slice, or not all of it.
+    MissingShared(SharedName),
     /// No object is known for them.
     NoObject,
 }
@@ -32,10 +35,8 @@ pub struct Unreadable {
 pub struct Checked {
     /// Objects that the store has.
     pub objects: usize,
-    /// Those that the index does not list: duplicates, and expired ones. They do no harm.
-    pub unused_objects: usize,
-    /// Their bytes.
-    pub unused_bytes: u64,
+    /// Those that the index does not list, with their sizes: duplicates, and expired ones. They do no harm.
+    pub unused: Vec<(ObjectName, u64)>,
     /// In the order of the log.
     pub unreadable: Vec<Unreadable>,
 }
@@ -46,10 +47,12 @@ impl TierIndex {
     pub fn check(
         &self,
         found: &[(ObjectName, u64)],
+        shared: &[(SharedName, u64)],
         log_start_offset: i64,
         local_start_offset: i64,
     ) -> Checked {
         let sizes: HashMap<ObjectName, u64> = found.iter().copied().collect();
+        let shared_sizes: HashMap<SharedName, u64> = shared.iter().copied().collect();
         let mut covered = log_start_offset.max(self.log_start_offset());
         let mut unreadable = Vec::new();
         let mut note = |first_offset: i64, end_offset: i64, fault| {
@@ -59,26 +62,47 @@ impl TierIndex {
                 fault,
             }));
         };
-        for &Part { object, first_offset, end_offset, record_bytes, tail_bytes, .. } in
+        for &Part { object, first_offset, end_offset, record_bytes, tail_bytes, shared, .. } in
             self.parts_from(covered)
         {
             note(covered, first_offset.min(local_start_offset), Fault::NoObject);
-            match sizes.get(&object) {
-                Some(&size) if size == record_bytes + tail_bytes => {}
-                Some(_) => note(first_offset.max(covered), end_offset, Fault::WrongSize(object)),
-                None => note(first_offset.max(covered), end_offset, Fault::Missing(object)),
+            let fault = match (shared, sizes.get(&object)) {
+                (Some(place), _) => {
+                    let is_there = |size: &u64| *size > place.position + record_bytes + tail_bytes;
+                    (!shared_sizes.get(&place.name).is_some_and(is_there))
+                        .then_some(Fault::MissingShared(place.name))
+                }
+                (None, Some(size)) => {
+                    (*size != record_bytes + tail_bytes).then_some(Fault::WrongSize(object))
+                }
+                (None, None) => Some(Fault::Missing(object)),
+            };
+            if let Some(fault) = fault {
+                note(first_offset.max(covered), end_offset, fault);
             }
             covered = end_offset;
         }
         note(covered, local_start_offset, Fault::NoObject);
         let listed: HashSet<ObjectName> = self.parts().iter().map(|part| part.object).collect();
-        let unused = || found.iter().filter(|(name, _)| !listed.contains(name));
-        Checked {
-            objects: found.len(),
-            unused_objects: unused().count(),
-            unused_bytes: unused().map(|(_, size)| size).sum(),
-            unreadable,
-        }
+        let unused = found.iter().filter(|(name, _)| !listed.contains(name)).copied().collect();
+        Checked { objects: found.len(), unused, unreadable }
+    }
+}
+
+/// What a leader knows about the indexes of all replicas.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Agreed {
+    /// The leader's epoch.
+    pub leader_epoch: i32,
+    /// Every replica has saved the leader's index up to this offset, and its log starts where the leader's does.
+    pub end_offset: i64,
+}
+
+impl Agreed {
+    /// Whether an object that the leader does not list may be deleted (T5). No replica lists it, and it is no upload that still runs:
+    /// this leader's uploads end after its index, and a later leader's have a higher epoch.
+    pub fn is_orphan(&self, unused: &ObjectName) -> bool {
+        unused.leader_epoch <= self.leader_epoch && unused.end_offset <= self.end_offset
     }
 }
 
@@ -97,7 +121,7 @@ mod tests {
         let whole = |part: Part| (part.object, part.record_bytes + part.tail_bytes);
         let found = [whole(parts[1]), (parts[2].object, 1), whole(parts[3]), (part(30, 40, 0).object, 7)];
         let faults = |log_start, local_start| -> Vec<_> {
-            let unreadable = index.check(&found, log_start, local_start).unreadable;
+            let unreadable = index.check(&found, &[], log_start, local_start).unreadable;
             unreadable.iter().map(|one| (one.first_offset, one.end_offset, one.fault)).collect()
         };
         let expected = [
@@ -108,7 +132,7 @@ mod tests {
         ];
         assert_eq!(faults(5, 45), expected);
         assert_eq!(faults(30, 40), []);
-        let Checked { objects, unused_objects, unused_bytes, .. } = index.check(&found, 0, 40);
-        assert_eq!((objects, unused_objects, unused_bytes), (4, 1, 7));
+        let Checked { objects, unused, .. } = index.check(&found, &[], 0, 40);
+        assert_eq!((objects, unused), (4, vec![found[3]]));
     }
 }

@@ -37,6 +37,9 @@ pub struct Question {
     /// The leader has refused the follower's fetch, because those records are only in the store. The follower will start again.
     #[prost(bool, tag = "6")]
     pub wants_start: bool,
+    /// The follower's broker, if its index on disk has those parts. Until all have said so, the leader deletes no orphan.
+    #[prost(int32, optional, tag = "7")]
+    pub saved_by: Option<i32>,
 }
 
 /// One answer for each question, in the same order.

@@ -114,39 +114,53 @@ impl Trailer {
     }
 }
 
+/// The end of any object: a message, and the trailer. `leading_bytes` come before them.
+pub fn seal(message: &impl Message, leading_bytes: u64) -> Result<Bytes, FormatError> {
+    let mut tail = message.encode_to_vec();
+    let (footer_bytes, footer_crc) = (tail.len(), checksum(&tail));
+    let length = u32::try_from(footer_bytes).ok().filter(|_| footer_bytes <= FOOTER_BYTES_MAX);
+    tail.put_slice(MAGIC);
+    tail.put_u16_le(VERSION);
+    tail.put_u16_le(0);
+    tail.put_u32_le(length.ok_or(FormatError::TooLarge)?);
+    tail.put_u32_le(footer_crc);
+    tail.put_u64_le(leading_bytes + (footer_bytes + TRAILER_BYTES) as u64);
+    tail.put_u32_le(checksum(&tail[footer_bytes..]));
+    Ok(tail.into())
+}
+
+/// Reads what [`seal`] has made: the message, and the number of bytes before it.
+pub fn unseal<T: Message + Default>(tail: &[u8]) -> Result<(T, u64), FormatError> {
+    let trailer = Trailer::read(tail)?;
+    let bytes = &tail[..tail.len() - TRAILER_BYTES];
+    let leading_bytes = trailer.object_bytes.checked_sub(tail.len() as u64);
+    let is_sound = bytes.len() == trailer.footer_bytes && checksum(bytes) == trailer.footer_crc;
+    let leading_bytes =
+        leading_bytes.filter(|_| is_sound).ok_or_else(|| damaged("wrong checksum of the footer"))?;
+    Ok((T::decode(bytes).map_err(|error| FormatError::Damaged(error.to_string()))?, leading_bytes))
+}
+
 impl Footer {
     /// The footer and the trailer: what follows the records.
     pub fn to_tail(&self) -> Result<Bytes, FormatError> {
-        let mut tail = self.encode_to_vec();
-        let (footer_bytes, footer_crc) = (tail.len(), checksum(&tail));
-        let length = u32::try_from(footer_bytes).ok().filter(|_| footer_bytes <= FOOTER_BYTES_MAX);
-        tail.put_slice(MAGIC);
-        tail.put_u16_le(VERSION);
-        tail.put_u16_le(0);
-        tail.put_u32_le(length.ok_or(FormatError::TooLarge)?);
-        tail.put_u32_le(footer_crc);
-        tail.put_u64_le(self.record_bytes() + (footer_bytes + TRAILER_BYTES) as u64);
-        tail.put_u32_le(checksum(&tail[footer_bytes..]));
-        Ok(tail.into())
+        seal(self, self.record_bytes())
     }
 
     /// Reads the bytes of [`Self::to_tail`], and checks that they belong to this object.
     pub fn from_tail(tail: &[u8], name: &ObjectName) -> Result<Self, FormatError> {
-        let trailer = Trailer::read(tail)?;
-        let bytes = &tail[..tail.len() - TRAILER_BYTES];
-        if bytes.len() != trailer.footer_bytes || checksum(bytes) != trailer.footer_crc {
-            return Err(damaged("wrong checksum of the footer"));
-        }
-        let footer = Self::decode(bytes).map_err(|error| FormatError::Damaged(error.to_string()))?;
-        let is_whole = footer.record_bytes().checked_add(tail.len() as u64) == Some(trailer.object_bytes);
+        let (footer, record_bytes) = unseal::<Self>(tail)?;
         let end_offset = footer.chunks.last().map(|chunk| chunk.end_offset);
-        if !is_whole || footer.random != name.random || end_offset != Some(name.end_offset) {
+        if footer.record_bytes() != record_bytes
+            || footer.random != name.random
+            || end_offset != Some(name.end_offset)
+        {
             return Err(damaged("the footer belongs to another object"));
         }
         Ok(footer)
     }
 
-    fn record_bytes(&self) -> u64 {
+    /// Bytes of all chunks.
+    pub fn record_bytes(&self) -> u64 {
         self.chunks.last().map_or(0, Chunk::end_position)
     }
 
@@ -161,6 +175,7 @@ impl Footer {
             max_timestamp: self.chunks.iter().map(|chunk| chunk.max_timestamp).max().unwrap_or(-1),
             newest_ms: self.newest_ms,
             first_leader_epoch: self.first_leader_epoch,
+            shared: None,
         }
     }
 

@@ -9,6 +9,7 @@ use prost::Message;
 
 use crate::footer::{FormatError, damaged};
 use crate::name::ObjectName;
+use crate::shared::SharedPlace;
 
 const MAGIC: &[u8; 8] = b"OTTLTIDX";
 const VERSION: u16 = 1;
@@ -41,6 +42,9 @@ pub struct Part {
     /// The leader epoch of the object's first record; -1 if it is not known.
     #[prost(int32, tag = "8")]
     pub first_leader_epoch: i32,
+    /// If it is a slice of a shared object. Only a cluster that has recovered the partition, or only reads it, lists these.
+    #[prost(message, optional, tag = "9")]
+    pub shared: Option<SharedPlace>,
 }
 
 impl Part {
@@ -137,16 +141,30 @@ impl TierIndex {
     }
 
     /// Fills the gaps before `until` with objects that were found in the store (T11). Where two have the same offset, that of the later
-    /// leader counts: after an unclean election, they hold different records.
+    /// leader counts: after an unclean election, they hold different records. The partition's own objects replace slices.
     pub fn fill(&mut self, mut found: Vec<Part>, until: i64) {
         found.sort_by_key(|part| (part.object.leader_epoch, part.first_offset));
-        let own = std::mem::take(&mut self.parts);
-        for part in found {
-            self.put(part, until);
+        let known = std::mem::take(&mut self.parts);
+        for is_slice in [true, false] {
+            for (parts, until) in [(&found, until), (&known, i64::MAX)] {
+                for part in parts.iter().filter(|part| part.shared.is_some() == is_slice) {
+                    self.put(*part, until);
+                }
+            }
         }
-        for part in own {
-            self.put(part, i64::MAX);
-        }
+    }
+
+    /// A copy without some parts.
+    #[must_use]
+    pub fn with_only(&self, is_kept: impl Fn(&Part) -> bool) -> Self {
+        Self { parts: self.parts.iter().copied().filter(is_kept).collect(), ..*self }
+    }
+
+    /// Whether the partition's own objects are listed for all offsets of a range that are in the log.
+    pub fn lists_own_objects_for(&self, offsets: Range<i64>) -> bool {
+        let mut parts =
+            self.parts_from(offsets.start).iter().take_while(|part| part.first_offset < offsets.end);
+        self.covered_from(offsets.start) >= offsets.end && parts.all(|part| part.shared.is_none())
     }
 
     /// Moves the log start forward.

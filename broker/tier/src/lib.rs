@@ -1,5 +1,5 @@
 //! Tiered storage (KIP-405) without any I/O: the formats, and the decisions what to upload, keep and delete. Start with [`TierIndex`].
-//! `docs/adr/002-tiered-storage.md` explains the design and its rules (T1 to T11).
+//! `docs/adr/002-tiered-storage.md` explains the design and its rules (T1 to T13).
 //!
 //! | module | contents |
 //! |---|---|
@@ -9,6 +9,8 @@
 //! | `index` | a replica's list of what the store has |
 //! | `check` | what the store lacks of that list |
 //! | `plan` | what to upload next, and how far retention moves the start of the log |
+//! | `slicing`, `shared` | when the records of open segments are uploaded, and the objects that partitions share for them |
+//! | `recovery` | what the store alone says about a partition |
 //! | `lru` | which entries a cache keeps |
 //! | [`exchange`] | what followers ask their leaders |
 //!
@@ -22,13 +24,19 @@ mod index;
 mod lru;
 mod name;
 mod plan;
+mod recovery;
+mod shared;
+mod slicing;
 #[cfg(test)]
 mod testing;
 
-pub use check::{Checked, Fault, Unreadable};
+pub use check::{Agreed, Checked, Fault, Unreadable};
 pub use chunk::{BatchMarks, CHUNK_BYTES, Chunk, Cut, Slice, Wanted};
-pub use footer::{AbortedTransaction, Footer, FormatError, TRAILER_BYTES, tail_bytes};
+pub use footer::{AbortedTransaction, Footer, FormatError, TRAILER_BYTES, seal, tail_bytes, unseal};
 pub use index::{Part, TierIndex};
 pub use lru::Lru;
-pub use name::{Folder, ObjectName};
+pub use name::{Folder, ObjectName, TopicFolder};
 pub use plan::{Limits, Span, TierRules};
+pub use recovery::{Extent, Notes, valid_end_offset};
+pub use shared::{Directory, SharedName, SharedPlace, SliceEntry, is_spent};
+pub use slicing::{Listed, SLICE_BYTES_MAX, Slicing};

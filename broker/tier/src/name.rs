@@ -15,9 +15,38 @@ pub struct Folder {
     pub partition: i32,
 }
 
+impl Folder {
+    /// The folder above it.
+    pub fn topic(&self) -> TopicFolder {
+        TopicFolder { topic_id: self.topic_id, generation: self.generation }
+    }
+}
+
 impl fmt::Display for Folder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}/{:05}", self.topic_id.simple(), self.generation, self.partition)
+        write!(f, "{}/{:05}", self.topic(), self.partition)
+    }
+}
+
+/// The folder with the folders of a topic's partitions, and with the objects that they share.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct TopicFolder {
+    /// The topic's id.
+    pub topic_id: Uuid,
+    /// See [`Folder::generation`].
+    pub generation: u32,
+}
+
+impl TopicFolder {
+    /// The folder of one partition.
+    pub fn partition(&self, partition: i32) -> Folder {
+        Folder { topic_id: self.topic_id, generation: self.generation, partition }
+    }
+}
+
+impl fmt::Display for TopicFolder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.topic_id.simple(), self.generation)
     }
 }
 

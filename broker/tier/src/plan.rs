@@ -62,6 +62,8 @@ pub struct TierRules {
     pub copy_lag: Option<Limits>,
     /// `follower.fetch.last.tiered.offset.enable`: a new replica copies only what is not in the store (KIP-1023).
     pub new_replicas_skip_store: bool,
+    /// `ottla.tier.upload.interval.ms`. `None`: only closed segments are uploaded.
+    pub upload_interval_ms: Option<i64>,
 }
 
 /// The first offset of the active segment.
@@ -71,12 +73,12 @@ fn closed_end(segments: &[Span]) -> i64 {
 
 impl TierRules {
     /// The records to upload next: the rest of the first closed segment that is not in the store, if all of it is before the last stable
-    /// offset (T1). `from` is the first local offset that may be missing in the store.
+    /// offset (T1). `from` is the first local offset that may be missing in the store. Records before `merge_end_offset` do not wait.
     pub fn next_upload(
         &self,
         segments: &[Span],
         from: i64,
-        last_stable_offset: i64,
+        (last_stable_offset, merge_end_offset): (i64, i64),
         now_ms: i64,
     ) -> Option<Span> {
         let lag = self.copy_lag?;
@@ -85,7 +87,9 @@ impl TierRules {
         let is_old_enough = lag.ms == 0 || (lag.ms > 0 && now_ms.saturating_sub(segment.newest_ms) >= lag.ms);
         let is_due = is_old_enough || lag.is_reached_by(later.iter().map(|later| later.bytes).sum());
         let is_final = !later.is_empty() && segment.end_offset <= last_stable_offset;
-        (is_due && is_final).then_some(Span { first_offset: from, ..segment })
+        let forced = segment.end_offset.min(merge_end_offset).min(last_stable_offset);
+        let end_offset = if is_due && is_final { segment.end_offset } else { forced };
+        (from < end_offset).then_some(Span { first_offset: from, end_offset, ..segment })
     }
 
     /// Where `retention.*` lets the whole log start. Each offset counts once, also while it is both in the store and on disk.
@@ -98,6 +102,9 @@ impl TierRules {
         });
         let (start, stored_end) = (index.log_start_offset(), index.end_offset().unwrap_or(i64::MIN));
         let local = segments.iter().filter(|segment| segment.end_offset > stored_end.max(start));
+        // An empty segment counts as expired, but says nothing about the age of records that the index has lost (T6).
+        let has_gap = segments.first().is_some_and(|first| index.has_gap(first.first_offset));
+        let local = local.filter(move |segment| segment.bytes > 0 || !has_gap);
         // Nobody knows how many bytes of a segment that is partly in the store are left. Too few delete nothing too early.
         let local = local.map(|segment| {
             let bytes = if segment.first_offset < stored_end { segment.bytes.min(1) } else { segment.bytes };
@@ -141,6 +148,7 @@ mod tests {
         local_retention: Limits { ms: -1, bytes: 1 },
         copy_lag: Some(Limits { ms: 0, bytes: -1 }),
         new_replicas_skip_store: false,
+        upload_interval_ms: None,
     };
 
     /// Like `part`: 100 bytes for each offset, and the end offset as the time.
@@ -165,7 +173,7 @@ mod tests {
     #[test]
     fn only_closed_segments_before_the_last_stable_offset_are_uploaded() {
         let next = |rules: TierRules, from, stable| {
-            let next = rules.next_upload(&segments(&[0, 10, 20, 25]), from, stable, 100);
+            let next = rules.next_upload(&segments(&[0, 10, 20, 25]), from, (stable, 0), 100);
             next.map(|span| (span.first_offset, span.end_offset))
         };
         assert_eq!([next(RULES, 0, 25), next(RULES, 14, 25)], [Some((0, 10)), Some((14, 20))]);
@@ -174,6 +182,22 @@ mod tests {
         let lag =
             |ms, bytes| next(TierRules { copy_lag: Some(Limits { ms, bytes }), ..RULES }, 0, 25).is_some();
         assert_eq!([lag(90, -1), lag(-1, 1500), lag(91, 1501), lag(-1, -1)], [true, true, false, false]);
+    }
+
+    #[test]
+    fn a_merge_takes_stable_records_of_the_open_segment() {
+        let next = |from, stable| {
+            RULES.next_upload(&segments(&[0, 10, 25]), from, (stable, 18), 100).map(|span| span.end_offset)
+        };
+        assert_eq!(
+            [next(0, 25), next(10, 25), next(10, 15), next(18, 25)],
+            [Some(10), Some(18), Some(15), None]
+        );
+    }
+
+    #[test]
+    fn an_empty_log_with_an_incomplete_index_keeps_its_start() {
+        assert_eq!(RULES.log_start(&index(&[]), &segments(&[30, 30]), 30, 0), 0);
     }
 
     #[test]

@@ -31,5 +31,6 @@ pub(crate) fn part(first_offset: i64, end_offset: i64, leader_epoch: i32) -> Par
         max_timestamp: end_offset,
         newest_ms: end_offset,
         first_leader_epoch: leader_epoch,
+        shared: None,
     }
 }

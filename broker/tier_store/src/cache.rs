@@ -85,6 +85,8 @@ struct State {
     turned_away: HashSet<Folder>,
     /// Partitions whose readers should look again.
     arrived: HashSet<Folder>,
+    /// See [`TierStore::take_missed`].
+    missed: HashSet<Folder>,
 }
 
 pub(crate) struct Cache {
@@ -105,6 +107,7 @@ impl Cache {
             failed: HashMap::new(),
             turned_away: HashSet::new(),
             arrived: HashSet::new(),
+            missed: HashSet::new(),
         };
         Self { directory, state: Mutex::new(state), arrival: Notify::new() }
     }
@@ -131,6 +134,11 @@ impl TierStore {
     /// Bytes that the cache uses on disk.
     pub fn cache_bytes(&self) -> u64 {
         self.cache.state.lock().chunks.weight()
+    }
+
+    /// In a read-only cluster: the partitions whose readers have missed an object since the last call.
+    pub fn take_missed(&self) -> HashSet<Folder> {
+        std::mem::take(&mut self.cache.state.lock().missed)
     }
 
     /// Waits until downloads have ended, and returns the partitions whose readers should look again.
@@ -231,16 +239,15 @@ impl TierStore {
     async fn download(&self, download: Download) -> Result<(), StoreError> {
         let Download { folder, part, chunk } = download;
         let Some(chunk) = chunk else {
-            let tail = self
-                .get(&folder, &part.object, part.record_bytes..part.record_bytes + part.tail_bytes)
-                .await?;
+            let tail =
+                self.get(&folder, &part, part.record_bytes..part.record_bytes + part.tail_bytes).await?;
             let footer = Footer::from_tail(&tail, &part.object)?;
             let weight = footer.memory_bytes() as u64;
             self.cache.state.lock().footers.insert(download.key(), Arc::new(footer), weight);
             return Ok(());
         };
         self.pay(&self.fetch_throttle, chunk.length.into()).await;
-        let bytes = self.get(&folder, &part.object, chunk.position..chunk.end_position()).await?;
+        let bytes = self.get(&folder, &part, chunk.position..chunk.end_position()).await?;
         self.counters.fetched_bytes.add(bytes.len());
         let directory = self.cache.directory.clone();
         let cached = on_disk(move || {
@@ -273,7 +280,12 @@ impl TierStore {
     fn report(&self, download: Download, error: &StoreError) {
         match error {
             // An outage has its own log line.
-            StoreError::Store(_) => return,
+            StoreError::Store(_) | StoreError::NotOwner(_) => return,
+            // The other cluster deletes objects without telling this one.
+            StoreError::Missing(_) if self.is_read_only() => {
+                self.cache.state.lock().missed.insert(download.folder);
+                return;
+            }
             StoreError::Missing(_) | StoreError::Format(_) => self.counters.unreadable_objects.add(1),
             StoreError::Disk(_) => {}
         }

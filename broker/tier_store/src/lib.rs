@@ -1,12 +1,16 @@
-//! Moves the bytes of tiered storage: writes objects to S3 or a folder, and reads them back through a cache on disk. Start with
+//! Moves the bytes of tiered storage: writes objects to a bucket or a folder, and reads them back through a cache on disk. Start with
 //! [`TierStore`].
 //!
 //! | module | contents |
 //! |---|---|
 //! | `options` | the properties of a node |
+//! | `clients` | S3, Google Cloud Storage, Azure and folders, with their credentials |
 //! | `store` | the store's own threads, its limits and its counters |
 //! | `objects` | single requests: read, list, delete |
 //! | `upload` | turns a range of a log file into an object |
+//! | `shared` | the objects that the partitions of a topic share |
+//! | `owner` | lets only one cluster change the store |
+//! | `notes` | what a cluster notes about itself, for a recovery |
 //! | `cache` | downloads what readers have asked for, and keeps it |
 //! | `read` | finds records by offset and by time, without waiting |
 //!
@@ -14,16 +18,23 @@
 //! has the formats and the decisions.
 
 mod cache;
+mod clients;
+mod notes;
 mod objects;
 mod options;
+mod owner;
 mod read;
+mod shared;
 mod store;
 #[cfg(test)]
 mod tests;
 mod upload;
 
+pub use notes::{Note, Origin};
 pub use objects::StoreError;
-pub use options::{Location, OptionsError, TierOptions};
+pub use options::{Location, OptionsError, Provider, TierOptions};
+pub use owner::Owner;
 pub use read::{Found, Lookup, Records};
+pub use shared::{Slices, Sweep, Swept};
 pub use store::{Operation, Requests, TierCounters, TierStore};
-pub use upload::Source;
+pub use upload::{PIECE_BYTES, Source};

@@ -1,5 +1,6 @@
 //! Single requests to the store: read, list, delete.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -7,15 +8,19 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, future, stream};
 use object_store::ObjectStoreExt;
 use object_store::path::Path;
-use ottla_tier::{Folder, Footer, FormatError, ObjectName, Part, TRAILER_BYTES, tail_bytes};
+use ottla_tier::{Folder, Footer, FormatError, ObjectName, Part, TopicFolder, tail_bytes};
 
 use crate::options::Location;
 use crate::store::{Operation, TierStore, on_disk};
 
 /// A read holds one of a few places, so it must not hang for long.
-const READ_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// Folders have no time limit of their own, and a shared disk can hang.
 const FOLDER_TIMEOUT: Duration = Duration::from_secs(30);
+/// One request for so many bytes at the end of an object finds nearly every footer.
+const TAIL_GUESS_BYTES: u64 = 16 << 10;
+/// Footers that one job reads at the same time.
+pub(crate) const READS_AT_ONCE: usize = 16;
 
 /// Why the store has not done something.
 #[derive(Debug, thiserror::Error)]
@@ -26,6 +31,9 @@ pub enum StoreError {
     /// The store works, and does not have this object.
     #[error("the store has no object {0}")]
     Missing(String),
+    /// This cluster may not change the store.
+    #[error("cannot change tiered storage: {0}")]
+    NotOwner(String),
     /// The bytes are wrong.
     #[error(transparent)]
     Format(#[from] FormatError),
@@ -41,7 +49,7 @@ impl From<object_store::Error> for StoreError {
 }
 
 /// Only a read can miss an object. For other requests, "not found" is about the bucket.
-fn read_error(error: object_store::Error) -> StoreError {
+pub(crate) fn read_error(error: object_store::Error) -> StoreError {
     match error {
         object_store::Error::NotFound { path, .. } => StoreError::Missing(path),
         other => other.into(),
@@ -52,7 +60,15 @@ pub(crate) fn path_of(folder: &Folder, name: &ObjectName) -> Path {
     Path::from(format!("{folder}/{name}"))
 }
 
-async fn within<T>(
+/// The object with a part, and the first byte of the part's records in it.
+fn place_of(folder: &Folder, part: &Part) -> (Path, u64) {
+    match &part.shared {
+        Some(place) => (crate::shared::path_of(&folder.topic(), &place.name), place.position),
+        None => (path_of(folder, &part.object), 0),
+    }
+}
+
+pub(crate) async fn within<T>(
     limit: Duration,
     work: impl Future<Output = Result<T, StoreError>>,
 ) -> Result<T, StoreError> {
@@ -70,32 +86,94 @@ impl TierStore {
         within(FOLDER_TIMEOUT, on_disk(move || if path.is_dir() { Ok(()) } else { Err(gone(&path)) })).await
     }
 
+    async fn get_range(&self, path: &Path, range: Range<u64>) -> Result<Bytes, StoreError> {
+        let read = async { self.client.get_range(path, range).await.map_err(read_error) };
+        self.send_request(Operation::Get, within(READ_TIMEOUT, read)).await
+    }
+
+    /// Reads bytes of a part, counted from its first record.
     pub(crate) async fn get(
         &self,
         folder: &Folder,
-        name: &ObjectName,
+        part: &Part,
         range: Range<u64>,
     ) -> Result<Bytes, StoreError> {
-        let path = path_of(folder, name);
-        let read = async { self.client.get_range(&path, range).await.map_err(read_error) };
-        self.request(Operation::Get, within(READ_TIMEOUT, read)).await
+        let (path, position) = place_of(folder, part);
+        self.get_range(&path, position + range.start..position + range.end).await
+    }
+
+    /// A small object, and when it was written in milliseconds since 1970.
+    pub(crate) async fn get_whole(&self, path: &Path) -> Result<(Bytes, i64), StoreError> {
+        let read = async {
+            let found = self.client.get(path).await.map_err(read_error)?;
+            let written_ms = found.meta.last_modified.timestamp_millis();
+            Ok((found.bytes().await.map_err(read_error)?, written_ms))
+        };
+        self.send_request(Operation::Get, within(READ_TIMEOUT, read)).await
+    }
+
+    /// The footer and the trailer of an object of this size.
+    pub(crate) async fn get_tail(&self, path: &Path, size: u64) -> Result<Bytes, StoreError> {
+        let last = |bytes: u64| self.get_range(path, size.saturating_sub(bytes)..size);
+        let end = if size == 0 { Bytes::new() } else { last(TAIL_GUESS_BYTES).await? };
+        let length = tail_bytes(&end)?;
+        match end.len().checked_sub(length) {
+            Some(before) => Ok(end.slice(before..)),
+            None => last(length as u64).await,
+        }
+    }
+
+    /// `None` for an object that is damaged, or was deleted after it was listed.
+    pub(crate) fn unless_unusable<T>(
+        &self,
+        path: &Path,
+        read: Result<T, StoreError>,
+    ) -> Result<Option<T>, StoreError> {
+        match read {
+            Err(StoreError::Missing(_)) => Ok(None),
+            Err(StoreError::Format(error)) => {
+                self.counters.unreadable_objects.add(1);
+                tracing::error!(object = %path, %error, "cannot use an object in tiered storage");
+                Ok(None)
+            }
+            read => read.map(Some),
+        }
     }
 
     /// Checks that this broker sees the object of a part.
     pub async fn check(&self, folder: &Folder, part: &Part) -> Result<(), StoreError> {
-        let path = path_of(folder, &part.object);
+        let (path, position) = place_of(folder, part);
         let look = async { self.client.head(&path).await.map_err(read_error) };
         let found = self.request(Operation::Get, within(READ_TIMEOUT, look)).await?;
-        if found.size == part.record_bytes + part.tail_bytes {
+        let end = position + part.record_bytes + part.tail_bytes;
+        if found.size == end || (found.size > end && part.shared.is_some()) {
             return Ok(());
         }
         Err(FormatError::Damaged(format!("{path} has the wrong size")).into())
     }
 
+    /// The own objects of all partitions of a topic, by partition.
+    pub async fn list_topic(
+        &self,
+        topic: &TopicFolder,
+    ) -> Result<BTreeMap<i32, Vec<ObjectName>>, StoreError> {
+        let add = |mut found: BTreeMap<i32, Vec<ObjectName>>, object: object_store::ObjectMeta| {
+            let mut parts = object.location.as_ref().rsplit('/');
+            let (name, partition) =
+                (parts.next().and_then(ObjectName::parse), parts.next().and_then(|text| text.parse().ok()));
+            if let Some((name, partition)) = name.zip(partition) {
+                found.entry(partition).or_default().push(name);
+            }
+            future::ok(found)
+        };
+        let found = self.client.list(Some(&Path::from(topic.to_string()))).try_fold(BTreeMap::new(), add);
+        self.request(Operation::List, async { Ok(found.await?) }).await
+    }
+
     /// The objects of a partition that begin before an offset, with their sizes.
     pub async fn list(&self, folder: &Folder, before: i64) -> Result<Vec<(ObjectName, u64)>, StoreError> {
-        // S3 lists by name, so its later pages are not needed.
-        let is_sorted = matches!(self.options.location, Location::S3 { .. });
+        // Buckets list by name, so its later pages are not needed.
+        let is_sorted = matches!(self.options.location, Location::Bucket { .. });
         let found = self
             .client
             .list(Some(&Path::from(folder.to_string())))
@@ -108,51 +186,41 @@ impl TierStore {
         self.request(Operation::List, async { Ok(found.try_collect().await?) }).await
     }
 
-    /// Reads from the objects themselves what a tier index would say about those that are wanted (T11). It leaves out damaged ones.
-    pub async fn survey(
+    /// Reads from listed objects what a tier index would say about them (T11). It leaves out damaged ones.
+    pub async fn describe(
         &self,
         folder: &Folder,
-        before: i64,
-        is_wanted: impl Fn(&ObjectName) -> bool,
+        found: Vec<(ObjectName, u64)>,
     ) -> Result<Vec<Part>, StoreError> {
-        let mut parts = Vec::new();
-        for (name, size) in self.list(folder, before).await? {
-            if !is_wanted(&name) {
-                continue;
-            }
-            match self.describe(folder, name, size).await {
-                Ok(part) => parts.push(part),
-                Err(error @ (StoreError::Missing(_) | StoreError::Format(_))) => {
-                    self.counters.unreadable_objects.add(1);
-                    tracing::error!(%folder, object = %name, %error, "cannot use an object in tiered storage");
-                }
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(parts)
+        let describe = |(name, size): (ObjectName, u64)| async move {
+            let path = path_of(folder, &name);
+            let tail = self.get_tail(&path, size).await;
+            self.unless_unusable(
+                &path,
+                tail.and_then(|tail| Ok(Footer::from_tail(&tail, &name)?.part(name, tail.len()))),
+            )
+        };
+        stream::iter(found)
+            .map(describe)
+            .buffer_unordered(READS_AT_ONCE)
+            .try_filter_map(future::ok)
+            .try_collect()
+            .await
     }
 
-    async fn describe(&self, folder: &Folder, name: ObjectName, size: u64) -> Result<Part, StoreError> {
-        let last = |bytes: usize| size.saturating_sub(bytes as u64)..size;
-        let trailer =
-            if size == 0 { Bytes::new() } else { self.get(folder, &name, last(TRAILER_BYTES)).await? };
-        let tail = self.get(folder, &name, last(tail_bytes(&trailer)?)).await?;
-        Ok(Footer::from_tail(&tail, &name)?.part(name, tail.len()))
-    }
-
-    /// Deletes the objects of a partition that are wholly before a log start, whoever has uploaded them. Returns how many.
+    /// Deletes the objects of a partition that are wholly before a log start, including those of earlier leaders. Returns how many.
     pub async fn delete_below(&self, folder: &Folder, log_start_offset: i64) -> Result<usize, StoreError> {
         let found = self.list(folder, log_start_offset).await?;
         let expired = found.iter().filter(|(name, _)| name.is_below(log_start_offset));
         self.delete(expired.map(|(name, _)| path_of(folder, name)).collect()).await
     }
 
-    /// Deletes an object that no replica lists.
-    pub async fn discard(&self, folder: &Folder, name: &ObjectName) -> Result<(), StoreError> {
-        self.delete(vec![path_of(folder, name)]).await.map(drop)
+    /// Deletes objects that no replica lists. Returns how many.
+    pub async fn discard(&self, folder: &Folder, names: &[ObjectName]) -> Result<usize, StoreError> {
+        self.delete(names.iter().map(|name| path_of(folder, name)).collect()).await
     }
 
-    async fn delete(&self, paths: Vec<Path>) -> Result<usize, StoreError> {
+    pub(crate) async fn delete(&self, paths: Vec<Path>) -> Result<usize, StoreError> {
         let count = paths.len();
         if count > 0 {
             self.delete_all(stream::iter(paths).map(Ok).boxed()).await?;

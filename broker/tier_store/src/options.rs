@@ -2,26 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::Duration;
 
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
-use object_store::local::LocalFileSystem;
-use object_store::prefix::PrefixStore;
-use object_store::{ClientConfigKey, ObjectStore, RetryConfig};
 use ottla_metadata::config::{get_bool, get_i64, get_string};
 
 const ENABLE: &str = "remote.log.storage.system.enable";
-const URL: &str = "ottla.tier.url";
+pub(crate) const URL: &str = "ottla.tier.url";
 const ENDPOINT: &str = "ottla.tier.endpoint";
-const CREDENTIALS_FILE: &str = "ottla.tier.credentials.file";
+pub(crate) const CREDENTIALS_FILE: &str = "ottla.tier.credentials.file";
+const READ_ONLY: &str = "ottla.tier.read.only";
 /// In the first log directory.
 const CACHE_DIRECTORY: &str = "tier-cache";
-/// The limit of a whole request. It lets a piece of an upload through at 0.5 MB/s.
-const REQUEST_TIMEOUT: &str = "120s";
-/// The library repeats a request so often, within so much time. After that, the caller tries again in its next round.
-const RETRIES_MAX: usize = 2;
-const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A property that the node cannot start with.
 #[derive(Debug, thiserror::Error)]
@@ -33,7 +23,7 @@ pub struct OptionsError {
     pub message: String,
 }
 
-fn wrong(property: &'static str, message: impl Into<String>) -> OptionsError {
+pub(crate) fn wrong(property: &'static str, message: impl Into<String>) -> OptionsError {
     OptionsError { property, message: message.into() }
 }
 
@@ -42,13 +32,26 @@ fn wrong(property: &'static str, message: impl Into<String>) -> OptionsError {
 pub enum Location {
     /// A folder that all brokers share.
     Folder(PathBuf),
-    /// Amazon S3, or a store that speaks its protocol.
-    S3 {
-        /// The bucket.
+    /// An object store.
+    Bucket {
+        /// Whose protocol it speaks.
+        provider: Provider,
+        /// The bucket; Azure calls it a container.
         bucket: String,
         /// What all names begin with; may be empty.
         prefix: String,
     },
+}
+
+/// The protocol of an object store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Provider {
+    /// S3.
+    Amazon,
+    /// Google Cloud Storage.
+    Google,
+    /// Azure Blob Storage.
+    Azure,
 }
 
 /// The settings that are fixed while a node runs.
@@ -58,9 +61,10 @@ pub struct TierOptions {
     pub url: String,
     /// What the URL says.
     pub location: Location,
-    endpoint: String,
-    region: String,
-    credentials_file: String,
+    pub(crate) is_read_only: bool,
+    pub(crate) endpoint: String,
+    pub(crate) region: String,
+    pub(crate) credentials_file: String,
     pub(crate) cache_directory: PathBuf,
     pub(crate) cache_bytes: u64,
 }
@@ -71,6 +75,9 @@ impl TierOptions {
         let text = |name| get_string(properties, name).to_owned();
         let (url, endpoint) = (text(URL), text(ENDPOINT));
         match (get_bool(properties, ENABLE), url.is_empty()) {
+            (false, true) if get_bool(properties, READ_ONLY) => {
+                return Err(wrong(READ_ONLY, format!("it needs {ENABLE}=true and {URL}")));
+            }
             (false, true) => return Ok(None),
             (false, false) => return Err(wrong(URL, format!("it needs {ENABLE}=true"))),
             (true, true) => {
@@ -85,6 +92,7 @@ impl TierOptions {
         Ok(Some(Self {
             location: location(&url)?,
             url,
+            is_read_only: get_bool(properties, READ_ONLY),
             endpoint,
             region: text("ottla.tier.region"),
             credentials_file: text(CREDENTIALS_FILE),
@@ -92,91 +100,24 @@ impl TierOptions {
             cache_bytes: get_i64(properties, "ottla.tier.cache.bytes").unsigned_abs(),
         }))
     }
-
-    /// Makes a client. This sends no request, so a node starts while the store is down.
-    pub(crate) fn client(&self) -> Result<Arc<dyn ObjectStore>, OptionsError> {
-        match &self.location {
-            Location::Folder(path) => {
-                // Creating it would hide a shared disk that is not mounted.
-                let missing = || {
-                    wrong(
-                        URL,
-                        format!(
-                            "{} is not a folder: mount it, or create it if it has never had records",
-                            path.display()
-                        ),
-                    )
-                };
-                let folder = LocalFileSystem::new_with_prefix(path).ok().filter(|_| path.is_dir());
-                Ok(Arc::new(folder.ok_or_else(missing)?.with_fsync(true)))
-            }
-            Location::S3 { bucket, prefix } => {
-                // An error only says that it is installed already.
-                drop(rustls::crypto::ring::default_provider().install_default());
-                let retry = RetryConfig {
-                    max_retries: RETRIES_MAX,
-                    retry_timeout: RETRY_TIMEOUT,
-                    ..Default::default()
-                };
-                let mut builder = AmazonS3Builder::from_env()
-                    .with_bucket_name(bucket)
-                    .with_retry(retry)
-                    .with_config(AmazonS3ConfigKey::Client(ClientConfigKey::Timeout), REQUEST_TIMEOUT);
-                if !self.endpoint.is_empty() {
-                    let is_plain = self.endpoint.starts_with("http://");
-                    builder = builder
-                        .with_config(AmazonS3ConfigKey::S3Endpoint, &self.endpoint)
-                        .with_allow_http(is_plain);
-                }
-                if !self.region.is_empty() {
-                    builder = builder.with_region(&self.region);
-                }
-                if !self.credentials_file.is_empty() {
-                    for (key, value) in self.credentials()? {
-                        builder = builder.with_config(key, value);
-                    }
-                }
-                let bucket = builder.build().map_err(|error| wrong(URL, error.to_string()))?;
-                Ok(Arc::new(PrefixStore::new(bucket, prefix.as_str())))
-            }
-        }
-    }
-
-    fn credentials(&self) -> Result<Vec<(AmazonS3ConfigKey, String)>, OptionsError> {
-        let path = &self.credentials_file;
-        let text = std::fs::read_to_string(path)
-            .map_err(|error| wrong(CREDENTIALS_FILE, format!("cannot read {path}: {error}")))?;
-        default_profile(&text).ok_or_else(|| {
-            let message = format!("{path} needs aws_access_key_id and aws_secret_access_key under [default]");
-            wrong(CREDENTIALS_FILE, message)
-        })
-    }
-}
-
-/// The keys in a file like `~/.aws/credentials`.
-fn default_profile(text: &str) -> Option<Vec<(AmazonS3ConfigKey, String)>> {
-    let lines = text.lines().map(str::trim).skip_while(|line| *line != "[default]").skip(1);
-    let pairs = lines.take_while(|line| !line.starts_with('[')).filter_map(|line| line.split_once('='));
-    let values: BTreeMap<&str, &str> = pairs.map(|(name, value)| (name.trim(), value.trim())).collect();
-    let value = |key, name| values.get(name).map(|value| (key, (*value).to_owned()));
-    let mut keys = vec![
-        value(AmazonS3ConfigKey::AccessKeyId, "aws_access_key_id")?,
-        value(AmazonS3ConfigKey::SecretAccessKey, "aws_secret_access_key")?,
-    ];
-    keys.extend(value(AmazonS3ConfigKey::Token, "aws_session_token"));
-    Some(keys)
 }
 
 fn location(url: &str) -> Result<Location, OptionsError> {
-    match url.split_once("://") {
-        Some(("file", path)) if path.starts_with('/') => Ok(Location::Folder(path.into())),
-        // With a login in it, the URL would bring a secret into logs.
-        Some(("s3", rest)) if !rest.is_empty() && !rest.starts_with('/') && !rest.contains(['@', '?']) => {
-            let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
-            Ok(Location::S3 { bucket: bucket.to_owned(), prefix: prefix.trim_matches('/').to_owned() })
-        }
-        _ => Err(wrong(URL, "use s3://BUCKET/PREFIX or file:///PATH")),
+    let usage =
+        || wrong(URL, "use s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///PATH");
+    let (provider, rest) = match url.split_once("://").ok_or_else(usage)? {
+        ("file", path) if path.starts_with('/') => return Ok(Location::Folder(path.into())),
+        ("s3", rest) => (Provider::Amazon, rest),
+        ("gs", rest) => (Provider::Google, rest),
+        ("az", rest) => (Provider::Azure, rest),
+        _ => return Err(usage()),
+    };
+    // With a login in it, the URL would bring a secret into logs.
+    if rest.is_empty() || rest.starts_with('/') || rest.contains(['@', '?']) {
+        return Err(usage());
     }
+    let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+    Ok(Location::Bucket { provider, bucket: bucket.to_owned(), prefix: prefix.trim_matches('/').to_owned() })
 }
 
 /// The place that the settings of a Kafka plug-in name.
@@ -207,23 +148,18 @@ mod tests {
         let on = (ENABLE, "true");
         assert_eq!(read(&[]), Ok(None));
         assert_eq!(read(&[on, (URL, "file:///mnt/t")]), Ok(Some(Location::Folder("/mnt/t".into()))));
-        let s3 = Location::S3 { bucket: "b".to_owned(), prefix: "p/q".to_owned() };
-        assert_eq!(read(&[on, (URL, "s3://b/p/q/")]), Ok(Some(s3)));
+        for (scheme, provider) in
+            [("s3", Provider::Amazon), ("gs", Provider::Google), ("az", Provider::Azure)]
+        {
+            let bucket = Location::Bucket { provider, bucket: "b".to_owned(), prefix: "p/q".to_owned() };
+            assert_eq!(read(&[on, (URL, &format!("{scheme}://b/p/q/"))]), Ok(Some(bucket)));
+        }
+        assert!(read(&[(READ_ONLY, "true")]).is_err());
         assert!(read(&[(URL, "s3://b")]).unwrap_err().contains(ENABLE));
         assert!(read(&[on, ("rsm.config.dir", "/old")]).unwrap_err().ends_with("ottla.tier.url=file:///old"));
         for url in ["file://relative", "s3://", "s3://key:secret@b", "ftp://b", "/mnt/t"] {
             assert!(read(&[on, (URL, url)]).is_err(), "{url}");
         }
         assert!(read(&[on, (URL, "s3://b"), (ENDPOINT, "localhost:9000")]).is_err());
-    }
-
-    #[test]
-    fn only_the_default_profile_counts() {
-        let other = "[other]\naws_access_key_id=x\naws_secret_access_key=y\n";
-        assert!(default_profile(&format!("[default]\n{other}")).is_none());
-        let keys = default_profile(&format!(
-            "{other}[default]\naws_access_key_id = a\naws_secret_access_key = b=\n"
-        ));
-        assert_eq!(keys.unwrap().into_iter().map(|(_, value)| value).collect::<Vec<_>>(), ["a", "b="]);
     }
 }

@@ -13,12 +13,16 @@ use tokio::sync::Semaphore;
 use crate::cache::Cache;
 use crate::objects::StoreError;
 use crate::options::{OptionsError, TierOptions};
+use crate::owner::Ownership;
+use crate::shared::SharedCache;
 use crate::upload::MEMORY_BYTES_MAX;
 
 /// They sign, encrypt and check. Files are read and written on further threads.
 const THREADS: usize = 2;
 /// A transfer that waits for its rate looks so often whether somebody has changed the rate.
 const THROTTLE_CHECK_MS: u64 = 1_000;
+/// For so long after a failure, only a request of the same kind shows that the store works again.
+const OUTAGE_MEMORY: Duration = Duration::from_secs(120);
 
 /// A kind of request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,6 +85,8 @@ pub struct TierStore {
     runtime: Option<Runtime>,
     handle: Handle,
     pub(crate) cache: Cache,
+    pub(crate) shared: SharedCache,
+    pub(crate) ownership: Ownership,
     /// Bytes that uploads may hold in memory.
     pub(crate) upload_memory: Semaphore,
     /// `remote.log.manager.copy.max.bytes.per.second`.
@@ -90,8 +96,7 @@ pub struct TierStore {
     pub(crate) downloads_max: AtomicUsize,
     /// What is counted.
     pub counters: TierCounters,
-    /// Since when all requests have failed.
-    down_since: Mutex<Option<Instant>>,
+    outage: Mutex<Option<Outage>>,
     opened: Instant,
 }
 
@@ -113,6 +118,8 @@ impl TierStore {
         })?;
         Ok(Arc::new(Self {
             cache: Cache::new(options.cache_directory.clone(), options.cache_bytes),
+            shared: SharedCache::default(),
+            ownership: Ownership::default(),
             options,
             client,
             handle: runtime.handle().clone(),
@@ -122,7 +129,7 @@ impl TierStore {
             fetch_throttle: Throttle::default(),
             downloads_max: AtomicUsize::new(1),
             counters: TierCounters::default(),
-            down_since: Mutex::default(),
+            outage: Mutex::default(),
             opened: Instant::now(),
         }))
     }
@@ -139,11 +146,33 @@ impl TierStore {
 
     /// False if the last request has failed.
     pub fn is_up(&self) -> bool {
-        self.down_since.lock().is_none()
+        self.outage.lock().is_none()
     }
 
-    /// Runs a request, counts it, and logs when an outage begins or ends.
+    /// `ottla.tier.url`.
+    pub fn url(&self) -> &str {
+        &self.options.url
+    }
+
+    /// For how long all requests have failed.
+    pub fn down_for(&self) -> Option<Duration> {
+        self.outage.lock().map(|outage| outage.began.elapsed())
+    }
+
+    /// Runs a request. One that changes the store needs this cluster to be its owner (T12).
     pub(crate) async fn request<T>(
+        &self,
+        operation: Operation,
+        request: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<T, StoreError> {
+        if matches!(operation, Operation::Put | Operation::Delete) {
+            self.permit(operation).await?;
+        }
+        self.send_request(operation, request).await
+    }
+
+    /// Runs any request, counts it, and logs when an outage begins or ends.
+    pub(crate) async fn send_request<T>(
         &self,
         operation: Operation,
         request: impl Future<Output = Result<T, StoreError>>,
@@ -156,19 +185,26 @@ impl TierStore {
         self.counters.request_times.observe(began.elapsed());
         let (requests, url) = (self.counters.requests(operation), &self.options.url);
         if result.is_ok() { &requests.succeeded } else { &requests.failed }.add(1);
-        let mut down_since = self.down_since.lock();
-        match (&result, *down_since) {
+        let (mut outage, now) = (self.outage.lock(), Instant::now());
+        match (&result, *outage) {
+            (Err(StoreError::Store(_)), Some(Outage { began, .. })) if operation != Operation::Delete => {
+                *outage = Some(Outage { began, operation, failed: now });
+            }
             (Err(StoreError::Store(error)), None) => {
-                *down_since = Some(began);
+                *outage = Some(Outage { began, operation, failed: now });
                 tracing::error!(
                     url,
                     error,
                     "cannot use tiered storage: new records stay on disk, and reads of old records wait"
                 );
             }
-            (Ok(_), Some(since)) => {
-                *down_since = None;
-                tracing::info!(url, after_seconds = since.elapsed().as_secs(), "tiered storage works again");
+            (Ok(_), Some(known)) if known.ends_with(operation, now) => {
+                *outage = None;
+                tracing::info!(
+                    url,
+                    after_seconds = known.began.elapsed().as_secs(),
+                    "tiered storage works again"
+                );
             }
             _ => {}
         }
@@ -183,6 +219,21 @@ impl TierStore {
             tokio::time::sleep(Duration::from_millis(wait_ms)).await;
         }
         throttle.count(now_ms(), bytes);
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Outage {
+    began: Instant,
+    /// The last request that has failed, and when.
+    operation: Operation,
+    failed: Instant,
+}
+
+impl Outage {
+    /// A store that lists but refuses uploads stays down, so that the alert fires. Refused deletions must not slow down uploads.
+    fn ends_with(&self, success: Operation, now: Instant) -> bool {
+        [success, Operation::Delete].contains(&self.operation) || now - self.failed >= OUTAGE_MEMORY
     }
 }
 

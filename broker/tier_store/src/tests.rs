@@ -42,6 +42,7 @@ impl Fixture {
         let properties = properties.map(|(name, value)| (name.to_owned(), value)).into();
         let store =
             TierStore::open(TierOptions::of(&properties, directory.path()).unwrap().unwrap()).unwrap();
+        store.set_cluster(Owner { generation: 1, cluster_id: "first".to_owned() });
         Self { directory, store }
     }
 
@@ -58,11 +59,11 @@ impl Fixture {
             position: 0,
             length: bytes.len(),
             first_offset,
+            end_offset: first_offset + i64::try_from(batches.len()).unwrap(),
             leader_epoch: 1,
             footer: Footer::default(),
         };
-        let end_offset = first_offset + i64::try_from(batches.len()).unwrap();
-        self.store.upload_in_pieces(&FOLDER, source, end_offset, piece_bytes).await
+        self.store.upload_in_pieces(&FOLDER, source, piece_bytes).await
     }
 
     fn path(&self, part: &Part) -> PathBuf {
@@ -139,7 +140,7 @@ async fn objects_describe_themselves_and_go_when_the_log_start_has_passed_them()
         parts.push(fixture.upload(first_offset, &batches(first_offset, &[9, 9]), 1 << 20).await.unwrap());
     }
     let survey = || async {
-        let mut found = fixture.store.survey(&FOLDER, i64::MAX, |_| true).await?;
+        let mut found = fixture.store.describe(&FOLDER, fixture.store.list(&FOLDER, i64::MAX).await?).await?;
         found.sort_by_key(|part| part.first_offset);
         Ok::<_, StoreError>(found)
     };
@@ -152,10 +153,48 @@ async fn objects_describe_themselves_and_go_when_the_log_start_has_passed_them()
     assert!(survey().await.is_err() && !fixture.store.is_up(), "a folder that is gone is not an empty store");
     assert!(fixture.upload(6, &batches(6, &[9]), 1 << 20).await.is_err() && !store.exists());
     std::fs::rename(&moved, &store).unwrap();
+    fixture.upload(6, &batches(6, &[9]), 1 << 20).await.unwrap();
 
     for wrong in ["", "..", "/", "07/../.."] {
         assert!(fixture.store.delete_prefix(wrong).await.is_err(), "{wrong}");
     }
     fixture.store.delete_prefix(&FOLDER.topic_id.simple().to_string()).await.unwrap();
-    assert!(fixture.store.is_up() && std::fs::read_dir(&store).unwrap().next().is_none());
+    assert!(
+        fixture.store.is_up()
+            && std::fs::read_dir(&store).unwrap().all(|entry| entry.unwrap().file_name() == "owner")
+    );
+}
+
+#[tokio::test]
+async fn only_the_newest_owner_changes_the_store() {
+    let first = Fixture::new(1 << 30);
+    let part = first.upload(0, &batches(0, &[9]), 1 << 20).await.unwrap();
+    let other = |cluster_id: &str, is_read_only| {
+        let store = TierStore::open(TierOptions { is_read_only, ..first.store.options.clone() }).unwrap();
+        store.set_cluster(Owner { generation: 1, cluster_id: cluster_id.to_owned() });
+        store
+    };
+    let is_refused = async |store: &TierStore| {
+        matches!(store.delete_below(&FOLDER, 1).await, Err(StoreError::NotOwner(_)))
+    };
+    let (second, reader) = (other("second", false), other("first", true));
+    assert!(is_refused(&second).await && is_refused(&reader).await && reader.claim(2).await.is_err());
+    assert_eq!(second.claim(2).await.unwrap().cluster_id, "second");
+    assert_eq!(other("third", false).claim(2).await.unwrap().cluster_id, "second");
+    assert!(is_refused(&first.store).await && first.path(&part).exists());
+    assert!(matches!(first.upload(1, &batches(1, &[9]), 1 << 20).await, Err(StoreError::NotOwner(_))));
+    assert!(second.notes_generation().await.is_err(), "its recovery has not finished");
+    assert_eq!(second.delete_below(&FOLDER, 1).await.unwrap(), 1);
+}
+
+#[tokio::test]
+async fn a_store_that_lists_but_refuses_uploads_stays_down() {
+    let fixture = Fixture::new(1 << 30);
+    fixture.upload(0, &batches(0, &[9]), 1 << 20).await.unwrap();
+    let refused = async { Err::<(), _>(StoreError::Store("403".to_owned())) };
+    fixture.store.send_request(crate::Operation::Put, refused).await.unwrap_err();
+    fixture.store.list(&FOLDER, i64::MAX).await.unwrap();
+    assert!(!fixture.store.is_up());
+    fixture.upload(1, &batches(1, &[9]), 1 << 20).await.unwrap();
+    assert!(fixture.store.is_up());
 }

@@ -8,12 +8,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use object_store::{MultipartUpload, ObjectStoreExt};
 use ottla_tier::{CHUNK_BYTES, Chunk, Cut, Folder, Footer, FormatError, ObjectName, Part};
+use tokio::sync::SemaphorePermit;
 
 use crate::objects::{StoreError, path_of};
 use crate::store::{Operation, TierStore, on_disk};
 
 /// A larger object is uploaded in pieces of this size. Requests cost money, so they are large.
-const PIECE_BYTES: usize = 64 << 20;
+pub const PIECE_BYTES: usize = 128 << 20;
 /// All uploads together hold about so much memory (T8).
 pub(crate) const MEMORY_BYTES_MAX: usize = 4 * PIECE_BYTES;
 
@@ -28,21 +29,42 @@ pub struct Source {
     pub length: usize,
     /// See [`ObjectName`].
     pub first_offset: i64,
+    /// See [`ObjectName`].
+    pub end_offset: i64,
     /// The epoch of this leader.
     pub leader_epoch: i32,
     /// The footer without chunks and without the random number.
     pub footer: Footer,
 }
 
+impl Source {
+    pub(crate) fn draw_name(&mut self) -> ObjectName {
+        self.footer.random = rand::random();
+        let Self { first_offset, end_offset, leader_epoch, .. } = *self;
+        ObjectName { first_offset, end_offset, leader_epoch, random: self.footer.random }
+    }
+
+    /// After the last chunk: the entry for a tier index, and the bytes that follow the records.
+    pub(crate) fn finish(mut self, name: ObjectName) -> Result<(Part, Bytes), FormatError> {
+        // Compaction may once have removed the last records of the segment. Their offsets belong to this object too.
+        match self.footer.chunks.last_mut() {
+            Some(last) if last.end_offset <= name.end_offset => last.end_offset = name.end_offset,
+            _ => return Err(FormatError::Damaged("the segment has offsets beyond its end".to_owned())),
+        }
+        let tail = self.footer.to_tail()?;
+        Ok((self.footer.part(name, tail.len()), tail))
+    }
+}
+
 /// Bytes that wait for their request.
 #[derive(Default)]
-struct Pending {
-    bytes: Vec<Bytes>,
-    length: usize,
+pub(crate) struct Pending {
+    pub(crate) bytes: Vec<Bytes>,
+    pub(crate) length: usize,
 }
 
 impl Pending {
-    fn push(&mut self, bytes: Bytes) {
+    pub(crate) fn push(&mut self, bytes: Bytes) {
         self.length += bytes.len();
         self.bytes.push(bytes);
     }
@@ -63,23 +85,40 @@ impl Pending {
 
 impl TierStore {
     /// Uploads an object under a new name. If this fails, the object may exist all the same. It goes when the log start has passed it.
-    pub async fn upload(&self, folder: &Folder, source: Source, end_offset: i64) -> Result<Part, StoreError> {
-        self.upload_in_pieces(folder, source, end_offset, PIECE_BYTES).await
+    pub async fn upload(&self, folder: &Folder, source: Source) -> Result<Part, StoreError> {
+        self.upload_in_pieces(folder, source, PIECE_BYTES).await
+    }
+
+    /// `None` cannot happen, because nobody closes the semaphore.
+    pub(crate) async fn take_upload_memory(&self, bytes: usize) -> Option<SemaphorePermit<'_>> {
+        self.upload_memory.acquire_many(u32::try_from(bytes.min(PIECE_BYTES)).unwrap_or(u32::MAX)).await.ok()
+    }
+
+    /// Reads and checks the next chunk of a source, and adds it to the footer.
+    pub(crate) async fn next_chunk(&self, source: &mut Source) -> Result<Option<Bytes>, StoreError> {
+        let done = source.footer.record_bytes();
+        let left = usize::try_from(source.length as u64 - done).unwrap_or(0);
+        if left == 0 {
+            return Ok(None);
+        }
+        let (file, position, previous) =
+            (Arc::clone(&source.file), source.position + done, source.footer.chunks.last().copied());
+        let (chunk, bytes) = on_disk(move || read_chunk(&file, position, left, previous)).await?;
+        self.pay(&self.copy_throttle, chunk.length.into()).await;
+        source.footer.chunks.push(chunk);
+        Ok(Some(bytes))
     }
 
     pub(crate) async fn upload_in_pieces(
         &self,
         folder: &Folder,
         mut source: Source,
-        end_offset: i64,
         piece_bytes: usize,
     ) -> Result<Part, StoreError> {
-        let memory = u32::try_from(source.length.min(piece_bytes)).unwrap_or(u32::MAX);
-        // Nobody closes it.
-        let _memory = self.upload_memory.acquire_many(memory).await;
-        source.footer.random = rand::random();
-        let (first_offset, leader_epoch) = (source.first_offset, source.leader_epoch);
-        let name = ObjectName { first_offset, end_offset, leader_epoch, random: source.footer.random };
+        // Before the disk is read for nothing.
+        self.permit(Operation::Put).await?;
+        let _memory = self.take_upload_memory(source.length).await;
+        let name = source.draw_name();
         let mut pieces = None;
         let uploaded = self.send(folder, name, source, piece_bytes, &mut pieces).await;
         if let (Err(_), Some(pieces)) = (&uploaded, &mut pieces) {
@@ -93,19 +132,13 @@ impl TierStore {
         &self,
         folder: &Folder,
         name: ObjectName,
-        Source { file, position, length, mut footer, .. }: Source,
+        mut source: Source,
         piece_bytes: usize,
         pieces: &mut Option<Box<dyn MultipartUpload>>,
     ) -> Result<Part, StoreError> {
         let path = path_of(folder, &name);
-        let (mut pending, mut done) = (Pending::default(), 0);
-        while done < length {
-            let (file, previous) = (Arc::clone(&file), footer.chunks.last().copied());
-            let read = move || read_chunk(&file, position + done as u64, length - done, previous);
-            let (chunk, bytes) = on_disk(read).await?;
-            self.pay(&self.copy_throttle, chunk.length.into()).await;
-            done += bytes.len();
-            footer.chunks.push(chunk);
+        let (mut pending, length) = (Pending::default(), source.length);
+        while let Some(bytes) = self.next_chunk(&mut source).await? {
             pending.push(bytes);
             while let Some(piece) = pending.take_piece(piece_bytes) {
                 let upload = match pieces.take() {
@@ -119,13 +152,7 @@ impl TierStore {
                 self.request(Operation::Put, async { Ok(sent.await?) }).await?;
             }
         }
-        // Compaction may once have removed the last records of the segment. Their offsets belong to this object too.
-        match footer.chunks.last_mut() {
-            Some(last) if last.end_offset <= name.end_offset => last.end_offset = name.end_offset,
-            _ => return Err(FormatError::Damaged("the segment has offsets beyond its end".to_owned()).into()),
-        }
-        let tail = footer.to_tail()?;
-        let part = footer.part(name, tail.len());
+        let (part, tail) = source.finish(name)?;
         pending.push(tail);
         let rest = pending.bytes.into_iter().collect();
         if let Some(upload) = pieces {

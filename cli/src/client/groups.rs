@@ -326,13 +326,31 @@ impl<'a> Coordinator<'a> {
         }
     }
 
+    /// Commits offsets with the notes that their consumers had added, for a group without members that is no share group.
+    pub(crate) async fn commit_with_metadata(
+        &mut self,
+        offsets: &BTreeMap<TopicPartition, (i64, &str)>,
+    ) -> Result<(), ClientError> {
+        let request = self.commitment_with_metadata(
+            offsets.iter().map(|(partition, (offset, metadata))| (partition, *offset, *metadata)),
+        );
+        self.ask(&request, OFFSET_COMMIT_VERSION, commit_code).await.map(drop)
+    }
+
     fn commitment(&self, offsets: &BTreeMap<TopicPartition, i64>) -> OffsetCommitRequest {
+        self.commitment_with_metadata(offsets.iter().map(|(partition, offset)| (partition, *offset, "")))
+    }
+
+    fn commitment_with_metadata<'o>(
+        &self,
+        offsets: impl Iterator<Item = (&'o TopicPartition, i64, &'o str)>,
+    ) -> OffsetCommitRequest {
         let mut topics: BTreeMap<&str, Vec<offset_commit_request::Partition>> = BTreeMap::new();
-        for ((topic, partition_index), committed_offset) in offsets {
+        for ((topic, partition_index), committed_offset, metadata) in offsets {
             topics.entry(topic).or_default().push(offset_commit_request::Partition {
                 partition_index: *partition_index,
-                committed_offset: *committed_offset,
-                committed_metadata: Some(Text::new()),
+                committed_offset,
+                committed_metadata: Some(Text::from(metadata)),
                 ..Default::default()
             });
         }

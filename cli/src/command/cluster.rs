@@ -110,11 +110,13 @@ async fn status(session: &Session) -> anyhow::Result<()> {
     let mut brokers: Vec<_> = reply.brokers.into_iter().map(BrokerDocument::from).collect();
     brokers.sort_by_key(|broker| broker.id);
     let disks = disks(&brokers, session, &mut problems).await;
+    // Not a problem: a rolling restart must not wait for a store.
+    let tier_notes = reply.tier_troubles.iter().map(|trouble| format!("tiered storage on {trouble}"));
     let document = StatusDocument {
         cluster_id: reply.cluster_id,
         healthy: problems.is_empty(),
         problems,
-        notes: notes(&brokers, &reply.refused_entries),
+        notes: notes(&brokers, &reply.refused_entries).into_iter().chain(tier_notes).collect(),
         controller_id: reply.controller_id,
         metadata_index: reply.metadata_index,
         topics: reply.topics,

@@ -190,7 +190,7 @@ impl Dev {
                 writeln!(
                     text,
                     "remote.log.storage.system.enable=true\nottla.tier.url=file://{}\n\
-                     remote.log.manager.task.interval.ms=1000\nlog.retention.check.interval.ms=1000",
+                     remote.log.manager.task.interval.ms=1000\nlog.retention.check.interval.ms=1000\nottla.tier.upload.interval.ms=10000",
                     store.display()
                 )?;
             }

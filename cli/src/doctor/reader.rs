@@ -66,6 +66,8 @@ fn add_node(readings: &mut Readings, config: &NodeConfig) {
     readings.node_runs = holder.is_some();
     let page = config.http.as_ref().filter(|_| readings.node_runs).and_then(metrics).unwrap_or_default();
     readings.cleans_up = is_set(&page, "ottla_cleanup_enabled");
+    readings.reaches_store = is_set(&page, "ottla_tier_store_up");
+    readings.store_is_foreign = is_set(&page, "ottla_tier_store_foreign") == Some(true);
     readings.reads_metadata = is_set(&page, "ottla_metadata_unreadable")
         .into_iter()
         .chain(is_set(&page, "ottla_controller_metadata_unreadable"))

@@ -29,6 +29,10 @@ pub(crate) struct Readings {
     pub(crate) cleans_up: Option<bool>,
     /// Whether that node can read the newest metadata; `None`: it does not say.
     pub(crate) reads_metadata: Option<bool>,
+    /// Whether that node can use tiered storage; `None`: it has no store.
+    pub(crate) reaches_store: Option<bool>,
+    /// Whether another cluster owns that store, or a recovery is not finished.
+    pub(crate) store_is_foreign: bool,
     pub(crate) ports: Vec<Port>,
     /// What clients and other nodes are told.
     pub(crate) advertised: Vec<Advertised>,

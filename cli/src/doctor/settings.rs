@@ -22,7 +22,24 @@ pub(super) fn check(readings: &Readings) -> Vec<Finding> {
     }
     findings.extend(readings.cleans_up.map(old_records));
     findings.extend(readings.reads_metadata.map(metadata));
+    findings.extend(readings.reaches_store.map(|is_up| tiered_storage(is_up, readings.store_is_foreign)));
     findings
+}
+
+fn tiered_storage(is_up: bool, is_foreign: bool) -> Finding {
+    const CHECK: &str = "tiered storage";
+    let (found, remedy) = match (is_up, is_foreign) {
+        (true, false) => return Finding::ok(CHECK, "the store answers"),
+        (false, _) => (
+            "the node cannot use the store",
+            "check ottla.tier.url and the keys; the node's log has the store's own message",
+        ),
+        (true, true) => (
+            "another cluster owns the store, or a recovery is not finished",
+            "give this cluster its own ottla.tier.url, or take the other one's place with 'ottla tier recover'",
+        ),
+    };
+    Finding::bad(Level::Problem, CHECK, found, "the node uploads nothing, so its disks fill up", remedy)
 }
 
 fn metadata(is_read: bool) -> Finding {
@@ -155,6 +172,19 @@ mod tests {
             check(&Readings { reads_metadata, ..Readings::default() }).pop().map(|found| found.level)
         };
         assert_eq!([Some(false), Some(true), None].map(level), [Some(Level::Problem), Some(Level::Ok), None]);
+    }
+
+    #[test]
+    fn a_store_that_is_down_or_foreign_is_a_problem() {
+        let level = |(reaches_store, store_is_foreign)| {
+            check(&Readings { reaches_store, store_is_foreign, ..Readings::default() })
+                .pop()
+                .map(|found| found.level)
+        };
+        assert_eq!(
+            [(Some(false), false), (Some(true), true), (Some(true), false), (None, false)].map(level),
+            [Some(Level::Problem), Some(Level::Problem), Some(Level::Ok), None]
+        );
     }
 
     #[test]

@@ -142,6 +142,7 @@ fn must_not_repeat(command: &proto::command::Command) -> bool {
     use proto::command::Command;
     match command {
         Command::CreateTopics(_)
+        | Command::RestoreTopics(_)
         | Command::DeleteTopics(_)
         | Command::CreatePartitions(_)
         | Command::UnregisterBroker(_)

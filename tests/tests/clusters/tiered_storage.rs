@@ -1,6 +1,6 @@
 //! Tiered storage on real processes, with a folder as the store.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -8,8 +8,14 @@ use ottla_tests::{Cluster, eventually};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const TIERED: [&str; 3] = ["remote.storage.enable=true", "local.retention.bytes=1", "segment.bytes=1048576"];
+const OFTEN: (&str, &str) = ("ottla.tier.upload.interval.ms", "300");
+const READ: &str = "consume t --from beginning --exit-at-end --format %v\n";
 
 fn start(nodes: usize, store: &Path) -> Cluster {
+    start_with(nodes, store, &[])
+}
+
+fn start_with(nodes: usize, store: &Path, more: &[(&str, &str)]) -> Cluster {
     let url = format!("file://{}", store.display());
     let settings = [
         ("remote.log.storage.system.enable", "true"),
@@ -17,7 +23,7 @@ fn start(nodes: usize, store: &Path) -> Cluster {
         ("remote.log.manager.task.interval.ms", "200"),
         ("log.retention.check.interval.ms", "200"),
     ];
-    Cluster::start(nodes, &settings).unwrap()
+    Cluster::start(nodes, &[&settings, more].concat()).unwrap()
 }
 
 fn ok(cluster: &Cluster, line: &str) -> Result<String> {
@@ -39,7 +45,7 @@ fn produce(cluster: &Cluster, name: &str) -> String {
 }
 
 fn read(cluster: &Cluster) -> String {
-    ok(cluster, "consume t --from beginning --exit-at-end --format %v\n").unwrap()
+    ok(cluster, READ).unwrap()
 }
 
 /// Waits until the leader has deleted its local records below an offset; returns its local start.
@@ -56,9 +62,38 @@ fn await_local_start(cluster: &Cluster, offset: i64) -> i64 {
     .unwrap()
 }
 
-fn files(directory: &Path) -> usize {
+/// The entries of a folder in the store, without the notes of clusters.
+fn entries(directory: &Path) -> impl Iterator<Item = PathBuf> {
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
-    entries.map(|entry| if entry.path().is_dir() { files(&entry.path()) } else { 1 }).sum()
+    entries
+        .filter(|entry| entry.file_name() != "owner" && entry.file_name() != "cluster")
+        .map(|entry| entry.path())
+}
+
+fn files(directory: &Path) -> usize {
+    entries(directory).map(|entry| if entry.is_dir() { files(&entry) } else { 1 }).sum()
+}
+
+/// Waits until a recovery would find these topics, with these ends of their partition 0.
+fn await_found(cluster: &Cluster, expected: &[(&str, i64)]) {
+    await_output(cluster, "tier recover --dry-run -o json", |found| {
+        let found: serde_json::Value = serde_json::from_str(found).unwrap();
+        let topics = found["topics"].as_array().unwrap().iter();
+        topics
+            .map(|topic| {
+                (topic["name"].as_str().unwrap(), topic["partitions"][0]["end_offset"].as_i64().unwrap())
+            })
+            .eq(expected.iter().copied())
+    });
+}
+
+fn await_output(cluster: &Cluster, line: &str, is_right: impl Fn(&str) -> bool) {
+    eventually(PATIENCE, line, || {
+        let output = ok(cluster, line)?;
+        ensure!(is_right(&output), "{}", &output[..output.len().min(2_000)]);
+        Ok(Some(()))
+    })
+    .unwrap();
 }
 
 #[test]
@@ -119,7 +154,7 @@ fn old_records_are_found_by_time_and_go_when_tiered_storage_is_turned_off() {
     await_local_start(&cluster, 600);
     let kept: String = written.split_inclusive('\n').skip(usize::try_from(local_start).unwrap()).collect();
     assert!(read(&cluster) == kept + &second);
-    let topic = std::fs::read_dir(store.path()).unwrap().next().unwrap().unwrap().path();
+    let topic = entries(store.path()).next().unwrap();
     eventually(PATIENCE, "the old objects are deleted", || Ok((!topic.join("0").exists()).then_some(())))
         .unwrap();
 }
@@ -138,7 +173,7 @@ fn a_check_names_the_records_whose_object_is_gone() {
     assert!(topic("tier status -o json")["tiered_bytes"].as_i64().unwrap() > local_start * 10_000);
     assert_eq!(topic("tier check -o json")["objects"], files(store.path()));
 
-    let folder = std::fs::read_dir(store.path()).unwrap().next().unwrap().unwrap().path().join("0/00000");
+    let folder = entries(store.path()).next().unwrap().join("0/00000");
     let oldest = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).min().unwrap();
     std::fs::remove_file(oldest).unwrap();
     let error = ok(&cluster, "tier check t").unwrap_err().to_string();
@@ -147,4 +182,130 @@ fn a_check_names_the_records_whose_object_is_gone() {
     ok(&cluster, &format!("{advice} --yes")).unwrap();
     assert_eq!(topic("tier check -o json")["unreadable_ranges"], 0);
     assert!(!read(&cluster).is_empty());
+}
+
+#[test]
+fn a_new_cluster_takes_the_place_of_a_lost_one_and_can_be_lost_too() {
+    let store = tempfile::tempdir().unwrap();
+    let authorizer = [
+        OFTEN,
+        ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+        ("super.users", "User:ANONYMOUS"),
+    ];
+    let mut old = start_with(3, store.path(), &authorizer);
+    old.create_topic("t", 1, 3, &TIERED).unwrap();
+    old.create_topic("plain", 1, 3, &[]).unwrap();
+    ok(&old, "acl add --principal User:alice --operation read --topic t").unwrap();
+    ok(&old, "quota set --user alice producer_byte_rate=123456").unwrap();
+    old.ottla_with_input(&["schema", "register", "t-value", "-"], b"\"string\"").unwrap().ok().unwrap();
+    let mut written = produce(&old, "first");
+    ok(&old, "group reset readers --topic t --to 123 --execute").unwrap();
+
+    for (lost_topics, end_offset) in [(serde_json::json!(["plain"]), 400), (serde_json::json!([]), 800)] {
+        let mut new = start_with(3, store.path(), &authorizer);
+        await_output(&new, "cluster status", |status| status.contains("belongs to cluster"));
+        await_output(&new, "tier recover --dry-run -o json", |found| {
+            let found: serde_json::Value = serde_json::from_str(found).unwrap();
+            let counts =
+                ["groups", "acls", "quotas", "schema_records"].map(|name| found[name].as_u64() > Some(0));
+            let is_newest = found["lost_topics"] == lost_topics;
+            found["topics"][0]["partitions"][0]["end_offset"] == end_offset
+                && counts == [true; 4]
+                && is_newest
+        });
+        for id in 1..=3 {
+            old.node(id).unwrap().kill().unwrap();
+        }
+        ok(&new, "tier recover --yes").unwrap();
+        await_output(&new, READ, |records| records == written);
+        for (line, expected) in [
+            ("acl list", "User:alice"),
+            ("quota list", "123456"),
+            ("schema get t-value", "string"),
+            ("group describe readers", "123"),
+            ("topic describe t", "segment.bytes=1048576"),
+        ] {
+            await_output(&new, line, |output| output.contains(expected));
+        }
+        written += &produce(&new, "next");
+        ok(&new, "tier recover --yes").expect("it can be repeated");
+        new.await_in_sync("t", 3, PATIENCE).unwrap();
+        let leader = new.leader("t", 0).unwrap();
+        new.node(leader).unwrap().stop().unwrap();
+        await_output(&new, READ, |records| records == written);
+        new.node(leader).unwrap().start().unwrap();
+        await_output(&new, "tier check", |_| true);
+        old = new;
+    }
+}
+
+#[test]
+fn a_replaced_cluster_that_still_runs_changes_nothing() {
+    let store = tempfile::tempdir().unwrap();
+    let old = start_with(1, store.path(), &[OFTEN]);
+    old.create_topic("t", 1, 1, &TIERED).unwrap();
+    let written = produce(&old, "first");
+    let mut new = start_with(1, store.path(), &[OFTEN]);
+    await_found(&new, &[("t", 400)]);
+    ok(&new, "tier recover --yes").unwrap();
+    produce(&old, "late");
+    // Unless it has noticed already, it uploads segments with other records than the new cluster will have there.
+    eventually(PATIENCE, "a late upload", || {
+        let has_uploaded = old.partition("t", 0)?["tier"]["tiered_offset"].as_i64() > Some(600);
+        Ok((has_uploaded || ok(&old, "cluster status")?.contains("belongs to cluster")).then_some(()))
+    })
+    .unwrap();
+    ok(&old, "topic delete t --yes").unwrap();
+    await_output(&old, "cluster status", |status| status.contains("belongs to cluster"));
+    new.ottla_with_input(&["produce", "t", "-"], b"second\n").unwrap().ok().unwrap();
+    let written = written + "second\n";
+    await_output(&new, READ, |records| records == written);
+
+    let next = start_with(1, store.path(), &[OFTEN]);
+    await_found(&next, &[("t", 401)]);
+    new.node(1).unwrap().kill().unwrap();
+    ok(&next, "tier recover --yes").unwrap();
+    await_output(&next, READ, |records| records == written);
+}
+
+#[test]
+fn topics_wait_in_the_store_until_some_cluster_recovers_them() {
+    let store = tempfile::tempdir().unwrap();
+    let mut first = start_with(1, store.path(), &[OFTEN]);
+    for topic in ["early", "t"] {
+        first.create_topic(topic, 1, 1, &TIERED).unwrap();
+    }
+    let written = produce(&first, "first");
+    let mut second = start_with(1, store.path(), &[OFTEN]);
+    await_found(&second, &[("early", 0), ("t", 400)]);
+    first.node(1).unwrap().kill().unwrap();
+    // A copy of the store may lack it.
+    std::fs::remove_dir_all(store.path().join("owner")).unwrap();
+    ok(&second, "tier recover --topic early --yes").unwrap();
+    ok(&second, "topic delete early --yes").unwrap();
+    await_found(&second, &[("t", 400)]);
+
+    let third = start_with(1, store.path(), &[OFTEN]);
+    await_found(&third, &[("t", 400)]);
+    second.node(1).unwrap().kill().unwrap();
+    ok(&third, "tier recover --yes").unwrap();
+    await_output(&third, READ, |records| records == written);
+}
+
+#[test]
+fn a_read_only_cluster_follows_the_store_and_takes_no_records() {
+    let store = tempfile::tempdir().unwrap();
+    let owner = start_with(1, store.path(), &[OFTEN]);
+    let reader = start_with(1, store.path(), &[("ottla.tier.read.only", "true")]);
+    owner.create_topic("t", 1, 1, &TIERED).unwrap();
+    let mut written = String::new();
+    for name in ["first", "second"] {
+        written += &produce(&owner, name);
+        await_output(&reader, READ, |records| records == written);
+    }
+    let refused = reader.ottla_with_input(&["produce", "t", "-"], b"new\n").unwrap().ok().unwrap_err();
+    assert!(refused.to_string().contains("read"), "{refused}");
+    assert!(ok(&reader, "topic trim t --partition 0 --before-offset 5 --yes").is_err());
+    ok(&owner, "topic delete t --yes").unwrap();
+    await_output(&reader, "topic list -o json", |topics| !topics.contains("\"t\""));
 }

@@ -18,12 +18,13 @@ use super::Console;
 use super::peers::AskError;
 
 /// A version of ListOffsets that names topics and knows of leader epochs.
-const LIST_OFFSETS_VERSION: i16 = 7;
+const LIST_OFFSETS_VERSION: i16 = 8;
 /// The version of DescribeLogDirs that tells of the disk.
 const LOG_DIRS_VERSION: i16 = 4;
 /// Kafka's names of the ends.
 pub(super) const LATEST: i64 = -1;
 pub(super) const EARLIEST: i64 = -2;
+pub(super) const EARLIEST_LOCAL: i64 = -4;
 /// How old the sizes in lists of topics may be before they are asked for again.
 const SIZES_AGE_MAX: Duration = Duration::from_secs(5);
 

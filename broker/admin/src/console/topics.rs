@@ -5,9 +5,9 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::extract::{Path, State};
 use ottla_api::handlers::authorization::Operation;
-use ottla_metadata::config;
 use ottla_metadata::image::{BrokerId, MetadataImage, PartitionImage, TopicImage};
 use ottla_metadata::internal_topics::is_internal;
+use ottla_metadata::{config, tier};
 use ottla_proto::metadata::ResourceType;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use super::Console;
 use super::answer::{Answer, ApiError, Json};
 use super::login::Caller;
-use super::offsets::{EARLIEST, LATEST, Offsets, Partitions, TopicBytes};
+use super::offsets::{EARLIEST, EARLIEST_LOCAL, LATEST, Offsets, Partitions, TopicBytes};
 use super::parameters::Parameters;
 
 /// A topic of the list.
@@ -164,6 +164,8 @@ pub(super) fn unknown_topic(name: &str) -> ApiError {
 struct Live {
     topic: Text,
     starts: Offsets,
+    /// Only with tiered storage.
+    local_starts: Offsets,
     ends: Offsets,
     /// By partition and broker.
     sizes: std::collections::HashMap<(i32, i32), i64>,
@@ -180,12 +182,14 @@ impl Console {
         brokers.sort_unstable();
         brokers.dedup();
         brokers.retain(|id| image.broker(BrokerId(*id)).is_some_and(|broker| !broker.fenced));
-        let (starts, ends, directories) = tokio::join!(
+        let tiered = tier::current_generation(&image, topic).map(|_| wanted.clone()).unwrap_or_default();
+        let (starts, local_starts, ends, directories) = tokio::join!(
             self.offsets_at(context, &wanted, EARLIEST),
+            self.offsets_at(context, &tiered, EARLIEST_LOCAL),
             self.offsets_at(context, &wanted, LATEST),
             self.log_directories(context, &brokers, Some(&wanted)),
         );
-        let mut live = Live { topic: topic.clone(), starts, ends, ..Live::default() };
+        let mut live = Live { topic: topic.clone(), starts, local_starts, ends, ..Live::default() };
         for (broker, answer) in &directories {
             let dirs = answer.iter().flat_map(|answer| &answer.results);
             for one in dirs.flat_map(|dir| &dir.topics).flat_map(|topic| &topic.partitions) {
@@ -226,6 +230,7 @@ impl Live {
             "adding": ids(&partition.adding_replicas),
             "removing": ids(&partition.removing_replicas),
             "start_offset": self.starts.get(&key),
+            "local_start_offset": self.local_starts.get(&key),
             "end_offset": self.ends.get(&key),
             "bytes": partition.leader.and_then(|leader| self.sizes.get(&(index, leader.0))),
         })

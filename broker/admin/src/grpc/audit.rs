@@ -21,6 +21,11 @@ pub(super) fn deed(command: &Command) -> (&'static str, String) {
         Command::CreateTopics(command) => {
             ("topics created", named(command.topics.iter().map(|topic| topic.name.clone())))
         }
+        Command::RestoreTopics(command) if command.topics.is_empty() => ("recovery finished", String::new()),
+        Command::RestoreTopics(command) => (
+            "topics recovered",
+            named(command.topics.iter().filter_map(|one| Some(one.topic.as_ref()?.name.clone()))),
+        ),
         Command::DeleteTopics(command) => {
             ("topics deleted", named(command.topics.iter().map(|topic| topic.name.clone())))
         }

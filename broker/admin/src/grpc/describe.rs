@@ -28,7 +28,11 @@ impl AdminService {
         // No topic has an empty name: the answers hold no replicas.
         for (id, answer) in self.ask_brokers(&[String::new()]).await {
             match answer {
-                Some(answer) => reply.unserved.extend(answer.unserved),
+                Some(answer) => {
+                    reply.unserved.extend(answer.unserved);
+                    let trouble = Some(answer.tier_trouble).filter(|trouble| !trouble.is_empty());
+                    reply.tier_troubles.extend(trouble.map(|trouble| format!("broker {id}: {trouble}")));
+                }
                 None => reply.silent_brokers.push(id),
             }
         }
@@ -179,10 +183,13 @@ impl AdminService {
                     tiered_offset: tier.tiered_offset,
                     tiered_bytes: tier.tiered_bytes,
                     lag_bytes: tier.lag_bytes,
+                    stored_offset: tier.stored_offset,
+                    unstored_ms: tier.unstored_ms,
                 }),
                 log_directory: view.log_dir.path().display().to_string(),
             });
         }
+        reply.tier_trouble = replicas.tier_trouble().unwrap_or_default();
         let unserved = replicas.unserved().into_iter().take(TROUBLE_MAX);
         let name = |partition: Arc<Partition>| proto::PartitionRef {
             topic: partition.topic().to_string(),

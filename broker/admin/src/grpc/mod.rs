@@ -10,6 +10,7 @@ mod partitions;
 #[cfg(test)]
 mod plane_tests;
 mod quorum;
+mod recovery;
 mod registry;
 mod tier;
 mod tokens;
@@ -182,6 +183,17 @@ impl AdminService {
         let question = question.into();
         self.check_change(by).await?;
         self.hold_to_quota(by, question.command())?;
+        self.submit_unmetered(by, question).await
+    }
+
+    /// The same, whatever quota the caller has.
+    async fn submit_unmetered<R>(
+        &self,
+        by: &Principal,
+        question: impl Into<Question<R>>,
+    ) -> Result<R, Status> {
+        let question = question.into();
+        self.check_change(by).await?;
         let (deed, what) = audit::deed(question.command());
         let decided = self.controller.submit(question, PATIENCE).await.map_err(|error| match error {
             SubmitError::Link(error) => unavailable(error),
@@ -441,11 +453,29 @@ impl Admin for AdminService {
 
     async fn check_tier(
         &self,
-        request: Request<proto::PartitionRef>,
+        request: Request<proto::CheckTierRequest>,
     ) -> Result<Response<proto::CheckTierReply>, Status> {
-        // It changes nothing, but the store charges for requests.
+        // Also if it deletes nothing, because the store charges for requests.
         permit(self.access(&request)?.cluster(Operation::Alter))?;
+        if request.get_ref().delete_orphans {
+            self.check_change(&Self::caller(&request)?).await?;
+        }
         self.compare_with_store(request.into_inner()).await.map(Response::new)
+    }
+
+    async fn recover_tier(
+        &self,
+        request: Request<proto::RecoverTierRequest>,
+    ) -> Result<Response<proto::RecoverTierReply>, Status> {
+        let caller = Self::caller(&request)?;
+        self.ready().await?;
+        let access = self.access(&request)?;
+        permit(
+            [Operation::Alter, Operation::AlterConfigs, Operation::Create]
+                .into_iter()
+                .try_for_each(|right| access.cluster(right)),
+        )?;
+        self.recover(&caller, request.into_inner()).await.map(Response::new)
     }
 
     async fn list_acls(

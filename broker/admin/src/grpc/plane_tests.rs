@@ -185,6 +185,7 @@ async fn a_request_of_nobody_is_refused() {
             admin.describe_cluster(Request::new(Default::default())).await.map(drop),
             admin.create_topics(Request::new(Default::default())).await.map(drop),
             admin.create_token(Request::new(Default::default())).await.map(drop),
+            admin.recover_tier(Request::new(Default::default())).await.map(drop),
             admin.check_tier(Request::new(Default::default())).await.map(drop),
         ];
         for outcome in outcomes {

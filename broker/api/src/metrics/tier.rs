@@ -32,7 +32,17 @@ impl Collector for Tier {
         let views: Vec<TierView> = leaders.filter_map(|partition| partition.tier_view()).collect();
         let sum = |of: fn(&TierView) -> u64| whole(views.iter().map(of).sum::<u64>());
         for (name, help, value) in [
-            ("tier_store_up", "0 if the last request to tiered storage has failed", i64::from(store.is_up())),
+            ("tier_store_up", "0 while requests to tiered storage fail", i64::from(store.is_up())),
+            (
+                "tier_store_foreign",
+                "1 if this node cannot write to tiered storage because another cluster owns it, or because a recovery is not finished",
+                i64::from(store.foreign_owner().is_some() || store.is_recovering()),
+            ),
+            (
+                "tier_unstored_seconds",
+                "How long committed records have waited for their upload at most; a lost cluster would lose them",
+                views.iter().map(|view| view.unstored_ms / 1_000).max().unwrap_or(0),
+            ),
             (
                 "tier_bytes",
                 "Bytes in tiered storage, of the partitions that this node leads",

@@ -70,6 +70,7 @@ pub fn of_command(command: &Command, image: &MetadataImage, default_partitions: 
         | Command::AssignReplicasToDirectories(_)
         | Command::ReportLogs(_)
         | Command::ReportDeletedFolders(_)
+        | Command::RestoreTopics(_)
         | Command::RegisterController(_)
         | Command::UnregisterController(_) => 0,
     }

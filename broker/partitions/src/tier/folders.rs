@@ -6,7 +6,7 @@ use ottla_metadata::tier::folders_to_delete;
 use ottla_proto::controller::ReportDeletedFolders;
 use ottla_tier_store::TierStore;
 
-use super::rounds;
+use super::{is_first_broker, rounds};
 use crate::manager::ReplicaManager;
 
 /// Folders in one round.
@@ -16,19 +16,19 @@ pub(super) async fn run(manager: &ReplicaManager, store: &TierStore, controller:
     let mut rounds = rounds(manager);
     loop {
         rounds.tick().await;
-        let image = manager.image();
-        // Any broker could do it, and two at the same time do no harm.
-        let first = image.brokers().find(|broker| broker.is_eligible());
-        if first.is_none_or(|broker| broker.id.0 != manager.shared().options.broker_id) {
+        if !is_first_broker(manager) {
             continue;
         }
+        let image = manager.image();
         let mut folders = Vec::new();
         for folder in folders_to_delete(&image).take(FOLDERS_MAX) {
-            // The store logs why it fails.
-            if store.delete_prefix(folder).await.is_err() {
-                break;
+            if !store.is_read_only() {
+                // The store logs why it fails.
+                if store.delete_prefix(folder).await.is_err() {
+                    break;
+                }
+                tracing::info!(folder, "deleted the objects of a topic from tiered storage");
             }
-            tracing::info!(folder, "deleted the objects of a topic from tiered storage");
             folders.push(folder.to_owned());
         }
         if !folders.is_empty()

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_link::Clock;
 use ottla_link::log_limit::LogLimit;
 use ottla_log::Past;
 use ottla_replica::Input;
@@ -144,11 +145,13 @@ impl ReplicaManager {
 impl Partition {
     /// The leader, and what to ask it. `None`: nothing at the moment.
     pub(crate) fn tier_question(&self, wants_start: bool) -> Option<(i32, Question)> {
-        let mut state = self.lock();
+        let state = &mut *self.lock();
         let (leader, leader_epoch) = (state.machine.leader(), state.machine.leader_epoch());
-        Self::following(&state, leader_epoch).ok()?;
+        Self::following(state, leader_epoch).ok()?;
         let tier = state.tier.as_deref_mut()?;
-        let generation = tier.rules.generation;
+        tier.listed(state.log.as_deref()?, Clock::steady_wall_ms());
+        let (generation, saved_by) =
+            (tier.rules.generation, (!tier.is_unsaved).then_some(self.shared.options.broker_id));
         let progress = tier.progress(leader_epoch);
         let question = Question {
             topic_id: Bytes::copy_from_slice(self.topic_id().as_bytes()),
@@ -157,6 +160,7 @@ impl Partition {
             generation,
             from_offset: if wants_start { 0 } else { progress.adopted_offset },
             wants_start,
+            saved_by,
         };
         (wants_start || progress.is_reconciled).then_some((leader, question))
     }
@@ -170,6 +174,11 @@ impl Partition {
                 || tier.needs_survey(log, question.leader_epoch)
             {
                 return None;
+            }
+            if let Some(follower) =
+                question.saved_by.filter(|id| state.machine.followers().any(|known| known.broker == *id))
+            {
+                tier.progress(question.leader_epoch).saved_offsets.insert(follower, question.from_offset);
             }
             let parts = tier.index.parts_from(question.from_offset).iter().take(parts_max).copied().collect();
             if !question.wants_start {

@@ -5,16 +5,22 @@
 //! has passed it (T2). And it can repeat a deletion that was right when it was decided (T5).
 
 use std::collections::{HashSet, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use ottla_link::Clock;
 use ottla_link::log_limit::LogLimit;
 use ottla_log::{Log, LogError};
 use ottla_metadata::tier::current_generation;
-use ottla_tier::{AbortedTransaction, Folder, Footer, Part, TierIndex};
+use ottla_proto::tier::Recovered;
+use ottla_tier::{
+    AbortedTransaction, Folder, Footer, ObjectName, Part, TierIndex, TopicFolder, valid_end_offset,
+};
 use ottla_tier_store::{Source, StoreError, TierStore};
 use tokio::task::JoinSet;
 
+use super::read_only::{self, Followed, Told};
 use super::replica::{ReplicaTier, spans};
 use super::{on_disk, rounds};
 use crate::manager::ReplicaManager;
@@ -23,14 +29,18 @@ use crate::shared::PartitionId;
 
 /// An object lists at most so many aborted transactions, so that its footer stays small. A segment with more becomes several objects.
 const ABORTED_MAX: usize = 100_000;
+/// The partitions of a recovered topic share one listing of its slices for so long.
+const SLICES_FRESH: Duration = Duration::from_secs(10);
 
 /// The next thing that a partition needs.
 #[derive(Debug)]
 pub(super) enum Job {
     /// Look for the records before the local start that this index does not list.
-    Survey { index: TierIndex, local_start: i64 },
-    /// Upload up to an offset.
-    Upload(Source, i64),
+    Survey { index: TierIndex, local_start: i64, recovered: Option<Recovered> },
+    /// In a read-only cluster: look for everything new.
+    Follow(TierIndex, Told),
+    /// Upload an object.
+    Upload(Source),
     /// Delete the objects below an offset.
     Delete(i64),
 }
@@ -39,6 +49,7 @@ pub(super) enum Job {
 #[derive(Debug)]
 pub(super) enum Done {
     Surveyed(Vec<Part>),
+    Followed(Followed),
     Uploaded(Part),
     Deleted(i64),
 }
@@ -100,7 +111,9 @@ pub(super) async fn take_turn(manager: &ReplicaManager, store: &TierStore, id: P
     let done = match carry_out(manager, store, &folder, job).await {
         Ok(done) => done,
         // The store logs an outage. One that only refuses deletions must not stop uploads.
-        Err(StoreError::Store(_)) => return if is_deletion { Turn::Rests } else { Turn::StoreIsDown },
+        Err(StoreError::Store(_) | StoreError::NotOwner(_)) => {
+            return if is_deletion { Turn::Rests } else { Turn::StoreIsDown };
+        }
         Err(error) => {
             static FAILED: LogLimit = LogLimit::of_troubles();
             if let Some(left_out) = FAILED.line(&id) {
@@ -111,10 +124,10 @@ pub(super) async fn take_turn(manager: &ReplicaManager, store: &TierStore, id: P
         }
     };
     if let Done::Uploaded(part) = &done
-        && is_abandoned(manager, &folder)
+        && is_abandoned(manager, &folder.topic())
     {
         // Its folder may have been deleted before the upload ended. If this fails too, the store has logged why.
-        drop(store.discard(&folder, &part.object).await);
+        drop(store.discard(&folder, &[part.object]).await);
         return Turn::Rests;
     }
     let has_gap = on_disk(move || partition.finish_job(&folder, leader_epoch, done)).await;
@@ -122,7 +135,8 @@ pub(super) async fn take_turn(manager: &ReplicaManager, store: &TierStore, id: P
     if is_survey && has_gap == Some(true) { Turn::Rests } else { Turn::GoesOn }
 }
 
-fn is_abandoned(manager: &ReplicaManager, folder: &Folder) -> bool {
+/// Whether the topic was deleted, or its tiered storage was turned off.
+pub(super) fn is_abandoned(manager: &ReplicaManager, folder: &TopicFolder) -> bool {
     let image = manager.image();
     let topic = image.topic_by_id(folder.topic_id.into());
     topic.and_then(|topic| current_generation(&image, &topic.name)) != Some(folder.generation)
@@ -135,21 +149,87 @@ pub(super) async fn carry_out(
     job: Job,
 ) -> Result<Done, StoreError> {
     Ok(match job {
-        Job::Survey { index, local_start } => {
-            let is_wanted = |name: &ottla_tier::ObjectName| {
-                index.covered_from(name.first_offset) < name.end_offset.min(local_start)
+        Job::Survey { index, local_start, recovered } => {
+            let is_wanted = |name: &ObjectName, until: i64| {
+                index.covered_from(name.first_offset) < name.end_offset.min(until)
             };
-            Done::Surveyed(store.survey(folder, local_start, is_wanted).await?)
+            let mut found = store.list(folder, local_start).await?;
+            found.retain(|(name, _)| is_wanted(name, local_start));
+            let mut parts = store.describe(folder, found).await?;
+            // Only the slices that the partition was recovered from stay until they expire (T13).
+            if let Some(end) =
+                recovered.as_ref().map(|recovered| recovered.end_offset).filter(|end| index.has_gap(*end))
+            {
+                let now = Instant::now();
+                let slices =
+                    store.slices(folder.topic(), now.checked_sub(SLICES_FRESH).unwrap_or(now)).await?;
+                parts.extend(
+                    slices
+                        .get(&folder.partition)
+                        .into_iter()
+                        .flatten()
+                        .filter(|part| is_wanted(&part.object, end)),
+                );
+            }
+            Done::Surveyed(with_valid_offsets(parts, recovered.as_ref()))
         }
-        Job::Upload(mut source, end_offset) => {
+        Job::Follow(index, told) => Done::Followed(read_only::follow(store, folder, &index, told).await?),
+        Job::Upload(mut source) => {
             manager.image().cluster_id().clone_into(&mut source.footer.cluster_id);
-            Done::Uploaded(store.upload(folder, source, end_offset).await?)
+            Done::Uploaded(store.upload(folder, source).await?)
         }
         Job::Delete(offset) => {
             store.delete_below(folder, offset).await?;
             Done::Deleted(offset)
         }
     })
+}
+
+/// Cuts off what a replaced cluster has uploaded after the recovery.
+pub(super) fn with_valid_offsets(mut parts: Vec<Part>, recovered: Option<&Recovered>) -> Vec<Part> {
+    for part in &mut parts {
+        part.end_offset = part.end_offset.min(valid_end_offset(&part.object, recovered));
+    }
+    parts.retain(|part| part.first_offset < part.end_offset);
+    parts
+}
+
+/// As much of some offsets as fits into one object: the rest of a segment at most. `None`: compaction has once removed them all.
+pub(super) fn source(
+    partition: &Partition,
+    log: &Log,
+    offsets: Range<i64>,
+    leader_epoch: i32,
+) -> Result<Option<Source>, LogError> {
+    let (first_offset, mut bytes_max) = (offsets.start, usize::MAX);
+    loop {
+        let slice = log.read(first_offset, bytes_max, offsets.end, true)?;
+        if slice.length == 0 {
+            return Ok(None);
+        }
+        let end_offset = slice.next_offset_max;
+        let aborted = log.aborted_transactions(first_offset, end_offset)?;
+        if aborted.len() > ABORTED_MAX && bytes_max > 0 {
+            bytes_max = slice.length.min(bytes_max) / 2;
+            continue;
+        }
+        let aborted = aborted.iter().map(|one| AbortedTransaction {
+            producer_id: one.producer_id,
+            first_offset: one.first_offset,
+            last_offset: one.last_offset,
+        });
+        let now_ms = Clock::steady_wall_ms();
+        let segment = log.summaries(now_ms).find(|segment| segment.end_offset >= end_offset);
+        let footer = Footer {
+            topic: partition.topic().to_string(),
+            newest_ms: segment.map_or(now_ms, |segment| segment.newest_ms),
+            first_leader_epoch: log.epoch_for_offset(first_offset).unwrap_or(-1),
+            aborted: aborted.collect(),
+            ..Footer::default()
+        };
+        let (file, position, length) = (slice.file, slice.position, slice.length);
+        return Ok(Some(Source { file, position, length, first_offset, end_offset, leader_epoch, footer }));
+    }
 }
 
 impl Partition {
@@ -162,7 +242,17 @@ impl Partition {
             let (log, tier) = (state.log.as_deref()?, state.tier.as_deref_mut()?);
             let (folder, leader_epoch) = (tier.folder(self), state.machine.leader_epoch());
             let local_start = log.log_start_offset();
-            let survey = |tier: &ReplicaTier| Job::Survey { index: tier.index.clone(), local_start };
+            if self.is_read_only() {
+                let told = tier.progress(leader_epoch).to_follow.clone()?;
+                return Some((folder, leader_epoch, Job::Follow(tier.index.clone(), told)));
+            }
+            let recovered =
+                self.recovered.as_ref().filter(|recovered| recovered.generation == folder.generation);
+            let survey = |tier: &ReplicaTier| Job::Survey {
+                index: tier.index.clone(),
+                local_start,
+                recovered: recovered.cloned(),
+            };
             if tier.needs_survey(log, leader_epoch) {
                 return Some((folder, leader_epoch, survey(tier)));
             }
@@ -190,40 +280,19 @@ impl Partition {
     fn next_upload(
         &self,
         log: &Log,
-        tier: &ReplicaTier,
+        tier: &mut ReplicaTier,
         stable_offset: i64,
         leader_epoch: i32,
     ) -> Result<Option<Job>, LogError> {
         let now_ms = Clock::steady_wall_ms();
         let (segments, first_offset) = (spans(log, now_ms), tier.index.covered_from(log.log_start_offset()));
-        let (mut from, mut bytes_max) = (first_offset, usize::MAX);
-        while let Some(span) = tier.rules.next_upload(&segments, from, stable_offset, now_ms) {
-            let slice = log.read(first_offset, bytes_max, span.end_offset, true)?;
-            if slice.length == 0 {
-                // Compaction has once removed the rest of this segment.
-                from = span.end_offset;
-                continue;
+        let (mut from, ends) =
+            (first_offset, (stable_offset, tier.progress(leader_epoch).slicing.merge_end_offset()));
+        while let Some(span) = tier.rules.next_upload(&segments, from, ends, now_ms) {
+            if let Some(source) = source(self, log, first_offset..span.end_offset, leader_epoch)? {
+                return Ok(Some(Job::Upload(source)));
             }
-            let aborted = log.aborted_transactions(first_offset, slice.next_offset_max)?;
-            if aborted.len() > ABORTED_MAX && bytes_max > 0 {
-                bytes_max = slice.length.min(bytes_max) / 2;
-                continue;
-            }
-            let aborted = aborted.iter().map(|one| AbortedTransaction {
-                producer_id: one.producer_id,
-                first_offset: one.first_offset,
-                last_offset: one.last_offset,
-            });
-            let footer = Footer {
-                topic: self.topic().to_string(),
-                newest_ms: span.newest_ms,
-                first_leader_epoch: log.epoch_for_offset(first_offset).unwrap_or(-1),
-                aborted: aborted.collect(),
-                ..Footer::default()
-            };
-            let (file, position, length) = (slice.file, slice.position, slice.length);
-            let source = Source { file, position, length, first_offset, leader_epoch, footer };
-            return Ok(Some(Job::Upload(source, slice.next_offset_max)));
+            from = span.end_offset;
         }
         Ok(None)
     }
@@ -239,16 +308,28 @@ impl Partition {
             if !leads || tier.folder(self) != *folder {
                 return false;
             }
+            let listed_end = tier.index.end_offset();
             let has_changed = match done {
+                Done::Followed(followed) => {
+                    self.take_followed(state, followed, wakes);
+                    return false;
+                }
                 Done::Deleted(offset) => {
                     tier.progress(leader_epoch).deleted_offset = offset;
                     false
                 }
                 Done::Uploaded(part) => {
                     tier.index.put(part, log.end_offset());
+                    let progress = tier.progress(leader_epoch);
+                    progress.slicing.note_upload();
+                    progress.has_refilled |= Some(part.first_offset) < listed_end;
                     true
                 }
-                Done::Surveyed(parts) => self.take_survey(log, tier, leader_epoch, parts),
+                Done::Surveyed(parts) => {
+                    let progress = tier.progress(leader_epoch);
+                    progress.has_refilled |= !parts.is_empty() && !progress.saved_offsets.is_empty();
+                    self.take_survey(log, tier, leader_epoch, parts)
+                }
             };
             let (log_start, has_gap) =
                 (tier.index.log_start_offset(), tier.index.has_gap(log.log_start_offset()));
@@ -274,7 +355,10 @@ impl Partition {
                 "this replica has no tier index, so its log starts with the oldest record in tiered storage or on disk");
         }
         if !tier.index.has_gap(local_start) {
-            tracing::info!(%topic, partition, objects = found, "restored the tier index from tiered storage");
+            static RESTORED: LogLimit = LogLimit::of_events();
+            if let Some(left_out) = RESTORED.line(&()) {
+                tracing::info!(%topic, partition, objects = found, left_out, "restored the tier index from tiered storage");
+            }
         } else if is_first {
             let offset = tier.index.covered_from(0);
             tracing::error!(%topic, partition, offset, "tiered storage does not have some records, so consumers stop \

@@ -5,6 +5,10 @@
 //! | `replica` | one replica's tier index: keeps it in step with the log, and applies retention |
 //! | `read` | reads and searches below the local start |
 //! | `leader` | uploads, deletes expired objects, and fills gaps of the index from the store |
+//! | `cuts` | uploads the newest records of open segments, in objects that partitions share |
+//! | `sweeps` | deletes those objects when they are spent |
+//! | `notes` | notes metadata, schemas and offsets of groups in the store, for a recovery |
+//! | `read_only` | follows the store of another cluster |
 //! | `follower` | takes over the leader's index, and starts a new replica where the leader's disk starts |
 //! | `check` | compares the leader's index with the store when an administrator asks |
 //! | `folders` | deletes the objects of deleted topics |
@@ -13,11 +17,15 @@
 //! start. The tier index has the log start.
 
 mod check;
+mod cuts;
 mod folders;
 pub(crate) mod follower;
 mod leader;
+mod notes;
 pub(crate) mod read;
+mod read_only;
 pub(crate) mod replica;
+mod sweeps;
 #[cfg(test)]
 mod tests;
 
@@ -26,27 +34,44 @@ use std::time::Duration;
 
 use ottla_link::ControllerClient;
 use ottla_metadata::config;
+use ottla_metadata::image::MetadataImage;
 use ottla_tier::Folder;
-use ottla_tier_store::TierStore;
+use ottla_tier_store::{Owner, TierStore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-pub use self::check::{CheckError, check};
+pub use self::check::{CheckError, CheckReport, check};
+pub use self::notes::ReadOffsets;
 pub use self::replica::TierView;
 use crate::manager::ReplicaManager;
 use crate::shared::PartitionId;
+
+/// For notes and sweeps, if no topic has a shorter `ottla.tier.upload.interval.ms`.
+const DEFAULT_INTERVAL: Duration = Duration::from_secs(3_600);
 
 /// Starts the work with the store, on the store's own threads. Without a store it does nothing.
 pub fn start(
     manager: &Arc<ReplicaManager>,
     controller: ControllerClient,
+    offsets: ReadOffsets,
     tracker: &TaskTracker,
     stop: &CancellationToken,
 ) {
     let Some(store) = manager.shared().options.tier.clone() else { return };
     let (manager, stop, threads) = (Arc::clone(manager), stop.clone(), store.threads().clone());
     let work = async move {
+        let with_the_cluster = async {
+            if store.is_read_only() {
+                return read_only::run(&manager, &store, &controller).await;
+            }
+            tokio::join!(
+                cuts::run(&manager, &store),
+                sweeps::run(&manager, &store),
+                notes::run(&manager, &store, &offsets)
+            );
+        };
         tokio::select! {
+            () = with_the_cluster => {}
             () = stop.cancelled() => {}
             () = wake_readers(&manager, &store) => {}
             () = leader::run(&manager, &store) => {}
@@ -68,6 +93,13 @@ async fn wake_readers(manager: &ReplicaManager, store: &TierStore) {
     }
 }
 
+/// Whether this broker does the work that one does for all. Two that do it at the same time do no harm.
+fn is_first_broker(manager: &ReplicaManager) -> bool {
+    let image = manager.image();
+    let first = image.brokers().find(|broker| broker.is_eligible());
+    first.is_some_and(|broker| broker.id.0 == manager.shared().options.broker_id)
+}
+
 /// Ticks every `remote.log.manager.task.interval.ms`, and once at the start.
 fn rounds(manager: &ReplicaManager) -> tokio::time::Interval {
     let period_ms = config::get_i64(&manager.properties, "remote.log.manager.task.interval.ms");
@@ -86,6 +118,30 @@ impl ReplicaManager {
     pub fn current_number(&self, name: &str) -> u64 {
         let in_file = || config::get_i64(&self.properties, name).unsigned_abs();
         self.own_value(name, |text| text.parse().ok()).unwrap_or_else(in_file)
+    }
+
+    pub(crate) fn tell_store_of_cluster(&self, image: &MetadataImage) {
+        if let Some(store) = &self.shared.options.tier {
+            let generation = ottla_metadata::tier::owner_generation(image);
+            store.set_cluster(Owner { generation, cluster_id: image.cluster_id().to_owned() });
+        }
+    }
+
+    /// Why this broker cannot upload, in words.
+    pub fn tier_trouble(&self) -> Option<String> {
+        let store = self.shared.options.tier.as_ref()?;
+        let url = store.url();
+        if let Some(down) = store.down_for() {
+            return Some(format!("cannot use {url} for {} s", down.as_secs()));
+        }
+        if let Some(Owner { cluster_id, .. }) = store.foreign_owner() {
+            return Some(format!(
+                "{url} belongs to cluster {cluster_id}; use another ottla.tier.url, or run 'ottla tier recover'"
+            ));
+        }
+        store
+            .is_recovering()
+            .then(|| format!("the recovery from {url} is not finished; run 'ottla tier recover' again"))
     }
 
     /// Gives the store the limits that can change while the broker runs.

@@ -3,12 +3,16 @@
 //! The index changes in memory first and is then written. If the disk is full, the next retention check writes it. Until then, no local
 //! record is deleted because of it (T3).
 
+use std::collections::BTreeMap;
+
 use ottla_link::Clock;
 use ottla_link::log_limit::LogLimit;
 use ottla_log::{Log, LogError, TierFile};
+use ottla_proto::tier::Recovered;
 use ottla_replica::Input;
-use ottla_tier::{Folder, Span, TierIndex, TierRules};
+use ottla_tier::{Agreed, Folder, Listed, Slicing, Span, TierIndex, TierRules};
 
+use super::read_only::Told;
 use crate::partition::{Partition, State};
 use crate::waiter::Wakes;
 
@@ -20,7 +24,9 @@ pub(crate) struct ReplicaTier {
     /// False if neither file is there: tiered storage was turned on while this broker was down, or both are lost. Then the index claims
     /// that the log starts at 0, so that nobody deletes anything, until the leader or the store tells more.
     pub(super) is_start_known: bool,
-    is_unsaved: bool,
+    pub(super) is_unsaved: bool,
+    /// See [`Listed::whole_ms`].
+    whole_ms: i64,
     progress: Progress,
 }
 
@@ -36,6 +42,15 @@ pub(super) struct Progress {
     pub(super) is_surveyed: bool,
     /// Leader: it has deleted the objects below this offset.
     pub(super) deleted_offset: i64,
+    /// Leader: its uploads of the open segment.
+    pub(super) slicing: Slicing,
+    /// Leader: up to where each follower has saved this index.
+    pub(super) saved_offsets: BTreeMap<i32, i64>,
+    /// Leader: it has changed parts that followers had taken over. They will not ask for those again.
+    pub(super) has_refilled: bool,
+    /// Leader in a read-only cluster: the last note that it has acted on, and the next.
+    pub(super) followed: Option<Told>,
+    pub(super) to_follow: Option<Told>,
 }
 
 /// A replica of a tiered topic, for describe requests and metrics.
@@ -51,6 +66,10 @@ pub struct TierView {
     pub lag_segments: usize,
     /// Their bytes.
     pub lag_bytes: u64,
+    /// The last offset that a recovery would find; -1 if there is none. Only the leader knows of slices.
+    pub stored_offset: i64,
+    /// For how long, at most, stable records have been in no object; 0 if the topic has no upload interval.
+    pub unstored_ms: i64,
 }
 
 /// The first offset of the whole log, in the store or on disk.
@@ -70,12 +89,40 @@ pub(super) fn spans(log: &Log, now_ms: i64) -> Vec<Span> {
 
 impl ReplicaTier {
     fn new(rules: TierRules, index: TierIndex, is_start_known: bool) -> Box<Self> {
-        Box::new(Self { rules, index, is_start_known, is_unsaved: false, progress: Progress::default() })
+        let whole_ms = Clock::steady_wall_ms();
+        Box::new(Self {
+            rules,
+            index,
+            is_start_known,
+            is_unsaved: false,
+            whole_ms,
+            progress: Progress::default(),
+        })
     }
 
     /// Reads the index of a log that was just opened. `None`: the topic does not use tiered storage.
-    pub(crate) fn open(log: &mut Log, rules: Option<TierRules>) -> Option<Box<Self>> {
+    pub(crate) fn open(
+        log: &mut Log,
+        rules: Option<TierRules>,
+        recovered: Option<&Recovered>,
+    ) -> Option<Box<Self>> {
         let rules = rules?;
+        let recovered = recovered.filter(|recovered| recovered.generation == rules.generation);
+        // If this fails, the log refuses all further work.
+        if let Some(end_offset) =
+            recovered.map(|recovered| recovered.end_offset).filter(|end| *end > log.end_offset())
+            && let Err(error) = log.truncate_fully_and_start_at(end_offset)
+        {
+            tracing::error!(%error, "cannot start the log of a recovered partition");
+        }
+        let mut tier = Self::read(log, rules, recovered.unwrap_or(&Recovered::default()));
+        if tier.index.covered_from(log.log_start_offset()) < log.end_offset() {
+            tier.whole_ms = Listed::whole_ms_at_start(tier.whole_ms, rules.upload_interval_ms);
+        }
+        Some(tier)
+    }
+
+    fn read(log: &mut Log, rules: TierRules, recovered: &Recovered) -> Box<Self> {
         let read = |file| {
             let read = log.read_tier_file(file).map_err(|error| error.to_string()).and_then(|bytes| {
                 bytes
@@ -94,7 +141,8 @@ impl ReplicaTier {
             Some(start)
         });
         let Some(index) = found.filter(|index| index.generation() == rules.generation) else {
-            return Some(Self::new(rules, TierIndex::new(rules.generation, 0), log.log_start_offset() == 0));
+            let index = TierIndex::new(rules.generation, recovered.start_offset);
+            return Self::new(rules, index, log.log_start_offset() == recovered.end_offset);
         };
         let mut tier = Self::new(rules, index, true);
         // A power failure may have taken the end of the log, and the checkpoint may be older than the index.
@@ -104,7 +152,29 @@ impl ReplicaTier {
         {
             tracing::warn!(%error, "cannot fit the tier index to its log yet");
         }
-        Some(tier)
+        tier
+    }
+
+    /// How far the index is. Call this regularly, also on followers: the next leader must know how long its records have waited.
+    pub(super) fn listed(&mut self, log: &Log, now_ms: i64) -> Listed {
+        let end_offset = self.index.covered_from(log.log_start_offset());
+        if end_offset >= log.end_offset() {
+            self.whole_ms = self.whole_ms.max(now_ms);
+        }
+        Listed { end_offset, whole_ms: self.whole_ms }
+    }
+
+    /// How far all replicas have this leader's index on disk. `None`: that is not known.
+    pub(super) fn agreed(
+        &mut self,
+        leader_epoch: i32,
+        mut followers: impl Iterator<Item = i32>,
+    ) -> Option<Agreed> {
+        let own = (self.is_start_known && !self.is_unsaved).then(|| self.index.covered_from(0))?;
+        let progress = Some(self.progress(leader_epoch)).filter(|progress| !progress.has_refilled)?;
+        let end_offset = followers
+            .try_fold(own, |least, follower| Some(least.min(*progress.saved_offsets.get(&follower)?)))?;
+        Some(Agreed { leader_epoch, end_offset })
     }
 
     pub(super) fn folder(&self, partition: &Partition) -> Folder {
@@ -220,7 +290,9 @@ impl Partition {
     /// Moves the log start and the local start as far as retention allows. The log then deletes the segments before the local start.
     pub(crate) fn apply_tier_retention(&self, state: &mut State, now_ms: i64, wakes: &mut Wakes) {
         let high_watermark = state.machine.high_watermark();
-        let (Some(log), Some(tier)) = (&mut state.log, &mut state.tier) else { return };
+        let (Some(log), Some(tier), false) = (&mut state.log, &mut state.tier, self.is_read_only()) else {
+            return;
+        };
         static NO_STORE: LogLimit = LogLimit::of_troubles();
         if self.shared.options.tier.is_none()
             && let Some(left_out) = NO_STORE.line(&())
@@ -259,10 +331,14 @@ impl Partition {
     /// What this replica has in tiered storage; `None` if its topic does not use it.
     pub fn tier_view(&self) -> Option<TierView> {
         self.rules().tier()?;
-        let state = self.lock();
-        let (log, index) = (state.log.as_deref()?, &state.tier.as_deref()?.index);
-        let uploaded = index.covered_from(log.log_start_offset());
-        let mut waiting = spans(log, Clock::steady_wall_ms());
+        let (state, now_ms) = (&mut *self.lock(), Clock::steady_wall_ms());
+        let (log, tier) = (state.log.as_deref()?, state.tier.as_deref_mut()?);
+        let (listed, slicing) =
+            (tier.listed(log, now_ms), tier.progress(state.machine.leader_epoch()).slicing);
+        let stable_offset = log.last_stable_offset(state.machine.high_watermark());
+        let (index, uploaded, stored_end) =
+            (&tier.index, listed.end_offset, slicing.stored_end_offset(listed));
+        let mut waiting = spans(log, now_ms);
         waiting.pop();
         waiting.retain(|segment| segment.end_offset > uploaded && segment.bytes > 0);
         Some(TierView {
@@ -271,6 +347,11 @@ impl Partition {
             tiered_bytes: index.parts().iter().map(ottla_tier::Part::bytes).sum(),
             lag_segments: waiting.len(),
             lag_bytes: waiting.iter().map(|segment| segment.bytes).sum(),
+            stored_offset: if stored_end > index.log_start_offset() { stored_end - 1 } else { -1 },
+            unstored_ms: tier
+                .rules
+                .upload_interval_ms
+                .map_or(0, |_| slicing.unstored_ms(listed, stable_offset, now_ms)),
         })
     }
 }

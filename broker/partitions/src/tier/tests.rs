@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_link::{Clock, Grant};
@@ -13,7 +13,8 @@ use ottla_proto::metadata::{ConfigRecord, MetadataRecord, ResourceType};
 use ottla_replica::Input;
 use ottla_replica::follower::EpochEnd;
 use ottla_test_images::{TOPIC, image};
-use ottla_tier_store::{TierOptions, TierStore};
+use ottla_tier::{Extent, TopicFolder, seal};
+use ottla_tier_store::{Note, Sweep, TierOptions, TierStore};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::records::{BatchBuilder, BatchOptions, Batches};
 use rand::rngs::StdRng;
@@ -21,6 +22,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::follower::adopt;
 use super::leader::{Done, Turn, carry_out, take_turn};
+use super::{check, cuts, notes, sweeps};
 use crate::read::FetchPartition;
 use crate::{FetchingReplica, Isolation, OffsetQuery, Partition, ReplicaManager, ReplicaOptions, Waiter};
 
@@ -34,6 +36,7 @@ struct Pair {
     brokers: Vec<Broker>,
     leader: usize,
     epoch: i32,
+    cuts: i64,
     directory: tempfile::TempDir,
 }
 
@@ -61,7 +64,7 @@ impl Pair {
     /// Broker 1 leads. The leader is always alone in the ISR, so the follower is as far behind as a test leaves it.
     fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let mut pair = Self { brokers: Vec::new(), leader: 0, epoch: 0, directory };
+        let mut pair = Self { brokers: Vec::new(), leader: 0, epoch: 0, cuts: 0, directory };
         pair.brokers = vec![pair.open(0, "store"), pair.open(1, "store")];
         pair.elect(0);
         pair
@@ -237,6 +240,47 @@ impl Pair {
         Ok(values)
     }
 
+    /// Uploads the newest records, as if an interval had passed. Returns whether the store has all of them now.
+    async fn cut(&mut self) -> bool {
+        self.cuts += 1;
+        let Broker { manager, store } = &self.brokers[self.leader];
+        cuts::round(manager, store, Clock::steady_wall_ms() + self.cuts * 86_400_000).await;
+        self.lead().await;
+        let note = notes::replica_notes(manager).replicas.pop();
+        note.is_some_and(|note| note.stored_end_offset == self.replica(self.leader).high_watermark())
+    }
+
+    /// Like the sweep, it may fail.
+    async fn write_note(&self, at: usize) {
+        let Broker { manager, store } = &self.brokers[at];
+        _ = store.put_note(Note::Replicas(id(at)), seal(&notes::replica_notes(manager), 0).unwrap()).await;
+    }
+
+    async fn sweep(&self, at: usize) {
+        let store = &self.brokers[at].store;
+        if let Ok(notes) = sweeps::own_notes(store).await {
+            _ = sweeps::sweep(&self.image(), store, &notes, self.folder(), Sweep::Thorough).await;
+        }
+    }
+
+    fn folder(&self) -> TopicFolder {
+        TopicFolder { topic_id: self.replica(0).topic_id(), generation: 0 }
+    }
+
+    /// What a recovery would find.
+    async fn extent(&self) -> Extent {
+        let (store, folder) = (&self.brokers[0].store, self.folder().partition(0));
+        let slices = store.slices(self.folder(), Instant::now()).await.unwrap();
+        let slices: Vec<_> = slices.values().flatten().map(|part| part.object).collect();
+        let own: Vec<_> =
+            store.list(&folder, i64::MAX).await.unwrap().iter().map(|(name, _)| *name).collect();
+        Extent::of(&own, &slices, &store.replica_notes(1).await.unwrap().of(&folder), None)
+    }
+
+    async fn shared_objects(&self) -> usize {
+        self.brokers[0].store.list_shared(&self.folder()).await.unwrap().len()
+    }
+
     fn objects(&self) -> usize {
         let folder = format!("store/{}/0/00000", self.replica(0).topic_id().simple());
         std::fs::read_dir(self.directory.path().join(folder)).map_or(0, Iterator::count)
@@ -410,5 +454,111 @@ async fn whatever_happens_the_leader_serves_its_own_history_and_its_follower_the
         pair.settle().await;
         let read = pair.read(1 - pair.leader).await.unwrap();
         assert!(histories[pair.leader].ends_with(&read), "seed {seed}");
+    }
+}
+
+#[tokio::test]
+async fn a_slice_stays_until_a_note_says_that_the_index_lists_its_records() {
+    let mut pair = Pair::new();
+    pair.produce(2);
+    assert!(pair.cut().await);
+    pair.write_note(0).await;
+    pair.sweep(1).await;
+    assert_eq!((pair.objects(), pair.shared_objects().await, pair.extent().await.end_offset), (0, 1, 2));
+    pair.produce(2);
+    pair.lead().await;
+    pair.sweep(1).await;
+    assert_eq!((pair.objects(), pair.shared_objects().await), (1, 1));
+    pair.write_note(0).await;
+    pair.sweep(1).await;
+    assert_eq!((pair.shared_objects().await, pair.extent().await.end_offset), (0, 3));
+}
+
+#[tokio::test]
+async fn a_check_deletes_a_duplicate_only_when_every_replica_has_the_same_index() {
+    let mut pair = Pair::new();
+    let written = pair.produce(4);
+    pair.replicate();
+    pair.lead().await;
+    // The new leader has not heard of the upload.
+    pair.elect(1);
+    pair.lead().await;
+    let deleted =
+        async || check(&pair.brokers[1].manager, pair.replica(1), true).await.unwrap().deleted_objects;
+    assert_eq!((deleted().await, pair.objects()), (0, 2));
+    pair.settle().await;
+    pair.settle().await;
+    assert_eq!((deleted().await, pair.objects()), (1, 1));
+    assert_eq!((pair.read(0).await, pair.read(1).await), (Ok(written.clone()), Ok(written)));
+}
+
+/// Elections are clean here. The store fails for single steps, notes are out of date, and uploads end late.
+#[tokio::test]
+async fn whatever_happens_a_recovery_finds_every_record_that_was_once_in_the_store() {
+    let first = std::env::var("OTTLA_FAULT_SEED").map_or(0, |seed| seed.parse().unwrap());
+    for seed in first..first + 10 {
+        let (mut pair, mut dice) = (Pair::new(), StdRng::seed_from_u64(seed));
+        let (store, gone) = (pair.directory.path().join("store"), pair.directory.path().join("gone"));
+        let (mut written, mut stored_end, mut late) = (Vec::new(), 0, Vec::new());
+        for step in 0..150 {
+            let (action, at) = (dice.random_range(0..24), dice.random_range(0..2));
+            let store_fails = action < 15 && dice.random_ratio(1, 6);
+            if store_fails {
+                std::fs::rename(&store, &gone).unwrap();
+            }
+            let leader = pair.replica(pair.leader);
+            match action {
+                0..3 if pair.cut().await => stored_end = leader.high_watermark(),
+                0..3 => {}
+                3 => _ = pair.lead().await,
+                4..7 => pair.write_note(at).await,
+                7..9 => pair.sweep(at).await,
+                9..11 => _ = check(&pair.brokers[pair.leader].manager, leader, true).await,
+                11..14 => {
+                    pair.replicate();
+                    pair.exchange().await;
+                }
+                14 => {
+                    let Broker { manager, store } = &pair.brokers[pair.leader];
+                    if let Some((folder, epoch, job)) = leader.next_job()
+                        && let Ok(done) = carry_out(manager, store, &folder, job).await
+                    {
+                        late.push((leader, folder, epoch, done));
+                    }
+                }
+                15..19 => written.extend(pair.produce(dice.random_range(1..4))),
+                19 => {
+                    for (replica, folder, epoch, done) in late.drain(..) {
+                        replica.finish_job(&folder, epoch, done);
+                    }
+                }
+                20 => pair.retain(),
+                21 => {
+                    pair.replicate();
+                    pair.elect(1 - pair.leader);
+                }
+                22 => pair.restart(at, "store", drop),
+                _ => {
+                    let before = dice.random_range(0..=leader.high_watermark() / 2);
+                    leader.delete_records(before, &Waiter::new(1)).unwrap();
+                }
+            }
+            if store_fails {
+                std::fs::rename(&gone, &store).unwrap();
+            }
+            let (extent, start) = (pair.extent().await, pair.replica(pair.leader).view().log_start_offset);
+            let is_whole = extent.start_offset <= start
+                && extent.end_offset >= stored_end
+                && extent.missing.iter().all(|range| range.end <= start);
+            assert!(
+                is_whole || stored_end <= start,
+                "seed {seed}, step {step}: {extent:?} for {start}..{stored_end}"
+            );
+        }
+        pair.settle().await;
+        for at in 0..2 {
+            let start = usize::try_from(pair.replica(at).view().log_start_offset).unwrap();
+            assert_eq!(pair.read(at).await, Ok(written[start..].to_vec()), "seed {seed}");
+        }
     }
 }

@@ -62,6 +62,10 @@ struct Tier {
     tiered_bytes: u64,
     /// Of closed segments that are not in the store yet.
     lag_bytes: u64,
+    /// The last offset that `ottla tier recover` would find; -1: none.
+    stored_offset: i64,
+    /// For how long, at most, committed records have been in no object.
+    unstored_ms: i64,
 }
 
 impl Describe {
@@ -104,14 +108,14 @@ impl From<admin::Partition> for Partition {
             end_offset: partition.end_offset,
             high_watermark: partition.high_watermark,
             size_bytes: partition.size_bytes,
-            tier: partition.tier.map(
-                |admin::TierState { local_start_offset, tiered_offset, tiered_bytes, lag_bytes }| Tier {
-                    local_start_offset,
-                    tiered_offset,
-                    tiered_bytes,
-                    lag_bytes,
-                },
-            ),
+            tier: partition.tier.map(|state| Tier {
+                local_start_offset: state.local_start_offset,
+                tiered_offset: state.tiered_offset,
+                tiered_bytes: state.tiered_bytes,
+                lag_bytes: state.lag_bytes,
+                stored_offset: state.stored_offset,
+                unstored_ms: state.unstored_ms,
+            }),
         }
     }
 }

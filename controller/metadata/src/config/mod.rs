@@ -31,7 +31,7 @@ pub use sources::{
     CLEANUP_ENABLE, ConfigSource, broker_value, cleans_up, group_value, min_insync_replicas, topic_value,
     unclean_leader_election_enable,
 };
-pub use tiering::TierLimits;
+pub use tiering::{TierLimits, UPLOAD_INTERVAL};
 pub use topic_config::{CleanupPolicy, TopicConfig, TopicTier};
 pub use validate::{Rule, check_thread_count, validate, validate_group, validate_group_set, validate_topic};
 

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use ottla_proto::metadata::ResourceType;
 
 use super::agreed::{agreed_value, static_value};
-use super::{ConfigDefinition, ConfigKind, definition};
+use super::{ConfigDefinition, ConfigKind, UPLOAD_INTERVAL, definition};
 use crate::image::MetadataImage;
 
 /// Where a value comes from. The numbers are those of DescribeConfigs.
@@ -62,7 +62,7 @@ const fn times(name: &'static str, factor: i64) -> Synonym {
 }
 
 /// A topic's property, and the broker's that say it, the strongest first. Those that are not here no broker says.
-const TOPIC_SYNONYMS: [(&str, &[Synonym]); 31] = [
+const TOPIC_SYNONYMS: [(&str, &[Synonym]); 32] = [
     ("cleanup.policy", &[same("log.cleanup.policy")]),
     ("compression.gzip.level", &[same("compression.gzip.level")]),
     ("compression.lz4.level", &[same("compression.lz4.level")]),
@@ -84,6 +84,7 @@ const TOPIC_SYNONYMS: [(&str, &[Synonym]); 31] = [
     ("min.cleanable.dirty.ratio", &[same("log.cleaner.min.cleanable.ratio")]),
     ("min.compaction.lag.ms", &[same("log.cleaner.min.compaction.lag.ms")]),
     ("min.insync.replicas", &[same("min.insync.replicas")]),
+    (UPLOAD_INTERVAL, &[same(UPLOAD_INTERVAL)]),
     ("preallocate", &[same("log.preallocate")]),
     ("remote.copy.lag.bytes", &[same("log.remote.copy.lag.bytes")]),
     ("remote.copy.lag.ms", &[same("log.remote.copy.lag.ms")]),

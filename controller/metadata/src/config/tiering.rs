@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use super::node::get_bool;
 use crate::tier::{ENABLE, is_enabled};
 
+/// The name of the setting, for topics and for brokers.
+pub const UPLOAD_INTERVAL: &str = "ottla.tier.upload.interval.ms";
 /// `local.retention.*` with this value is the same as `retention.*`.
 const SAME_AS_WHOLE: i64 = -2;
 /// `retention.*` and `local.retention.*` with this value have no limit. `remote.copy.lag.*` with it is the same as `local.retention.*`.

@@ -90,6 +90,8 @@ pub struct TopicTier {
     pub bytes: TierLimits,
     /// `remote.log.copy.disable`.
     pub is_copy_disabled: bool,
+    /// `ottla.tier.upload.interval.ms`; -1: none.
+    pub upload_interval_ms: i64,
 }
 
 /// Reads a topic's properties one by one.
@@ -174,6 +176,7 @@ impl TopicConfig {
                 ms: TierLimits::read("ms", |name| reader.number(name)),
                 bytes: TierLimits::read("bytes", |name| reader.number(name)),
                 is_copy_disabled: reader.boolean("remote.log.copy.disable"),
+                upload_interval_ms: reader.number(super::UPLOAD_INTERVAL),
             }),
         }
     }

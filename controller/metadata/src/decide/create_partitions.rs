@@ -7,8 +7,10 @@ use ottla_wire::error_code::ErrorCode;
 
 use super::create_topics::{PARTITIONS_MAX, check_assignments, new_partition, placement_refusal};
 use super::{Decision, Refusal, Situation, record, repeated};
+use crate::image::{LeaderEpoch, PartitionImage};
 use crate::internal_topics::is_internal;
 use crate::placement::place;
+use crate::tier::READ_ONLY_LEADER_EPOCH;
 
 pub(super) fn decide(
     situation: Situation<'_>,
@@ -125,10 +127,14 @@ fn grow(
         }
         replicas
     };
+    let is_read_only =
+        topic.partitions.first().is_some_and(|first| first.leader_epoch.0 >= READ_ONLY_LEADER_EPOCH);
+    let leader_epoch = LeaderEpoch(if is_read_only { READ_ONLY_LEADER_EPOCH } else { 0 });
     Ok((i32::try_from(now).unwrap_or(i32::MAX)..)
         .zip(replicas)
         .map(|(index, replicas)| {
-            record(Record::Partition(new_partition(situation.image, replicas).to_record(topic.id, index)))
+            let partition = PartitionImage { leader_epoch, ..new_partition(situation.image, replicas) };
+            record(Record::Partition(partition.to_record(topic.id, index)))
         })
         .collect())
 }

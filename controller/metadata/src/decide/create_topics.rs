@@ -15,9 +15,9 @@ use super::alter_configs::Used;
 use super::{Decision, Refusal, Situation, record, repeated};
 use crate::config::{self, ConfigKind};
 use crate::election::may_lead;
-use crate::image::{BrokerId, MetadataImage, PartitionImage, TopicId};
+use crate::image::{BrokerId, LeaderEpoch, MetadataImage, PartitionImage, TopicId};
 use crate::placement::{PlacementError, place, takes_nothing};
-use crate::topic_name;
+use crate::{tier, topic_name};
 
 /// Partitions of one topic, and partitions that one request may create: more would make one log entry too large.
 pub const PARTITIONS_MAX: usize = 10_000;
@@ -31,15 +31,7 @@ pub(super) fn decide(
     situation: Situation<'_>,
     command: &proto::CreateTopics,
 ) -> Decision<proto::CreateTopicsReply> {
-    let mut state = Creation {
-        situation,
-        records: Vec::new(),
-        names: BTreeMap::new(),
-        all_names: OnceCell::new(),
-        partitions: 0,
-        used: Used::default(),
-        seed: situation.seed,
-    };
+    let mut state = Creation::new(situation);
     let repeated = repeated(command.topics.iter().map(|topic| topic.name.as_str()));
     let topics = command
         .topics
@@ -51,17 +43,53 @@ pub(super) fn decide(
                     "the topic appears in the request more than once",
                 ))
             } else {
-                state.create(topic, command.validate_only)
+                state.create(topic, command.validate_only, None)
             };
-            outcome.unwrap_or_else(|refusal| proto::CreatedTopic {
-                name: topic.name.clone(),
-                error_code: i32::from(refusal.code.code()),
-                message: refusal.message,
-                ..Default::default()
-            })
+            outcome.unwrap_or_else(|refusal| refused(&topic.name, refusal))
         })
         .collect();
     Decision { records: state.records, reply: proto::CreateTopicsReply { topics } }
+}
+
+fn refused(name: &str, refusal: Refusal) -> proto::CreatedTopic {
+    let error_code = i32::from(refusal.code.code());
+    proto::CreatedTopic { name: name.to_owned(), error_code, message: refusal.message, ..Default::default() }
+}
+
+/// RestoreTopics: the same for topics of another cluster, which keep their ids.
+pub(super) fn restore(
+    situation: Situation<'_>,
+    command: &proto::RestoreTopics,
+) -> Decision<proto::CreateTopicsReply> {
+    let (image, mut state, mut ids) = (situation.image, Creation::new(situation), BTreeSet::new());
+    let mut restore = |restored: &proto::RestoredTopic| {
+        let topic = restored.topic.clone().unwrap_or_default();
+        let id = Uuid::from_slice(&restored.topic_id).ok().filter(|id| !id.is_nil()).map(TopicId);
+        let is_free = |id: &TopicId| {
+            image.topic_by_id(*id).is_none() && !tier::is_being_deleted(image, *id) && ids.insert(id.0)
+        };
+        let taken = || {
+            Refusal::new(
+                ErrorCode::InvalidRequest,
+                "this cluster has a topic with its id, or is deleting one",
+            )
+        };
+        let outcome = id.filter(is_free).ok_or_else(taken).and_then(|id| {
+            let created = state.create(&topic, false, Some((id, restored.leader_epoch.max(0))))?;
+            state.records.extend(tier::topic_restored(id, restored));
+            Ok(created)
+        });
+        outcome.unwrap_or_else(|refusal| refused(&topic.name, refusal))
+    };
+    let topics = command.topics.iter().map(&mut restore).collect();
+    let mut records = state.records;
+    if command.next_producer_id > image.next_producer_id() {
+        let skipped =
+            records::ProducerIdsRecord { next_producer_id: command.next_producer_id, ..Default::default() };
+        records.push(record(Record::ProducerIds(skipped)));
+    }
+    records.extend(tier::recovery_finished(image, command.owner_generation));
+    Decision { records, reply: proto::CreateTopicsReply { topics } }
 }
 
 struct Creation<'a> {
@@ -76,11 +104,25 @@ struct Creation<'a> {
     seed: u64,
 }
 
-impl Creation<'_> {
+impl<'a> Creation<'a> {
+    fn new(situation: Situation<'a>) -> Self {
+        Self {
+            situation,
+            records: Vec::new(),
+            names: BTreeMap::new(),
+            all_names: OnceCell::new(),
+            partitions: 0,
+            used: Used::default(),
+            seed: situation.seed,
+        }
+    }
+
+    /// `restored`: the id and the first leader epoch of a topic that another cluster has begun.
     fn create(
         &mut self,
         topic: &proto::NewTopic,
         validate_only: bool,
+        restored: Option<(TopicId, i32)>,
     ) -> Result<proto::CreatedTopic, Refusal> {
         let image = self.situation.image;
         self.check_name(&topic.name)?;
@@ -90,7 +132,8 @@ impl Creation<'_> {
         self.used.take(image, resource, &BTreeMap::new(), &configs)?;
         let replication_factor = replicas.first().map_or(0, Vec::len);
         self.seed = self.seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        let topic_id = TopicId(topic_id(self.situation.seed, self.seed));
+        let (topic_id, leader_epoch) =
+            restored.unwrap_or((TopicId(topic_id(self.situation.seed, self.seed)), 0));
         let created = proto::CreatedTopic {
             name: topic.name.clone(),
             topic_id: if validate_only {
@@ -119,8 +162,9 @@ impl Creation<'_> {
             })));
         }
         for (index, replicas) in (0..).zip(replicas) {
-            self.records
-                .push(record(Record::Partition(new_partition(image, replicas).to_record(topic_id, index))));
+            let partition =
+                PartitionImage { leader_epoch: LeaderEpoch(leader_epoch), ..new_partition(image, replicas) };
+            self.records.push(record(Record::Partition(partition.to_record(topic_id, index))));
         }
         Ok(created)
     }
@@ -303,7 +347,7 @@ fn check_configs(
     }
     config::validate_topic(situation.image, situation.properties, &BTreeMap::new(), &configs)
         .map_err(refuse)?;
-    crate::tier::check_topic(&topic.name, &configs).map_err(refuse)?;
+    tier::check_topic(&topic.name, &configs).map_err(refuse)?;
     Ok(configs)
 }
 

@@ -131,6 +131,9 @@ pub fn decide(
         Command::CreateTopics(command) => {
             wrap(create_topics::decide(situation, command), Reply::CreateTopics)
         }
+        Command::RestoreTopics(command) => {
+            wrap(create_topics::restore(situation, command), Reply::RestoreTopics)
+        }
         Command::DeleteTopics(command) => {
             wrap(delete_topics::decide(situation, command), Reply::DeleteTopics)
         }

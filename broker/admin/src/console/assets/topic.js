@@ -98,7 +98,7 @@ function partitions(name, shell) {
       { title: "Partition", cell: (one) => h("a", { href: `${path("topics", name, "messages")}?partition=${one.partition}`, title: "Show messages" }, String(one.partition)) },
       { title: "Leader", cell: (one) => (one.leader === null ? h("span", { class: "tag bad" }, "none") : [h("a", { href: path("brokers", String(one.leader)) }, String(one.leader)), one.leader === one.preferred ? "" : [" ", h("span", { class: "faint minor", title: `preferred: ${one.preferred}` }, "not preferred")]]) },
       { title: "Replicas", kind: "tags", cell: (one) => [replicas(one), one.isr.length < one.replicas.length ? h("span", { class: `tag aside ${one.leader === null ? "bad" : "warn"}` }, `${one.isr.length} of ${one.replicas.length} in sync`) : null] },
-      { title: "First offset", num: true, minor: true, cell: (one) => count(one.start_offset) },
+      { title: "First offset", num: true, minor: true, cell: (one) => [count(one.start_offset), one.local_start_offset > one.start_offset ? [" ", h("span", { class: "faint", title: "The older records are only in tiered storage." }, `on disk from ${count(one.local_start_offset)}`)] : ""] },
       { title: "Next offset", num: true, minor: true, cell: (one) => count(one.end_offset) },
       { title: "Records", num: true, cell: (one) => count(one.end_offset === null || one.start_offset === null ? null : one.end_offset - one.start_offset) },
       { title: "Size", num: true, cell: (one) => bytes(one.bytes) },

@@ -1,13 +1,14 @@
 //! `ottla tier …`: what topics have in tiered storage.
 
+mod recover;
+
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use clap::{Args, Subcommand};
-use ottla_proto::admin::{self, PartitionRef};
+use ottla_proto::admin::{self, CheckTierRequest};
 use serde::Serialize;
 
-use super::topic::no_such_topic;
 use crate::admin::Admin;
 use crate::failure::{Failure, Failures};
 use crate::output;
@@ -19,9 +20,17 @@ pub(crate) enum Tier {
     /// Show how much of each topic is in the store, on disk, and waiting for its upload
     #[command(after_help = "Example:\n  ottla tier status")]
     Status(Topics),
-    /// Check that the store has every object, with the right size; changes nothing
+    /// Check that the store has every object, and delete those that no replica uses
     #[command(after_help = "Example:\n  ottla tier check orders")]
-    Check(Topics),
+    Check {
+        #[command(flatten)]
+        topics: Topics,
+        /// Delete nothing
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Bring back the topics, settings, ACLs, schemas and group offsets of a lost cluster from its store
+    Recover(recover::Recover),
 }
 
 /// The arguments.
@@ -47,6 +56,8 @@ struct Status {
     tiered_bytes: u64,
     local_bytes: u64,
     lag_bytes: u64,
+    /// The longest of all partitions.
+    unstored_seconds: i64,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -57,20 +68,25 @@ struct Checked {
     unreadable_ranges: u64,
     unused_objects: u64,
     unused_bytes: u64,
+    deleted_objects: u64,
 }
 
 const NO_TOPICS: &str = "no topic uses tiered storage\n";
 
 impl Tier {
     pub(crate) async fn run(&self, session: &Session) -> anyhow::Result<()> {
-        let (Self::Status(Topics { names }) | Self::Check(Topics { names })) = self;
+        let (names, deletes) = match self {
+            Self::Status(topics) => (&topics.names, None),
+            Self::Check { topics, dry_run } => (&topics.names, Some(!dry_run)),
+            Self::Recover(recover) => return recover.run(session).await,
+        };
         let mut admin = Admin::connect(session).await?;
         let mut topics = admin.describe_topics(names.clone()).await?;
         topics.sort_by(|one, other| one.name.cmp(&other.name));
         let mut failures = Vec::new();
         for name in names {
             match topics.iter().find(|topic| topic.name == *name) {
-                None => failures.push(no_such_topic(name)),
+                None => failures.push(super::topic::no_such_topic(name)),
                 Some(topic) if is_tiered(topic) => {}
                 Some(_) => failures.push(
                     Failure::new(format!("topic \"{name}\" does not use tiered storage")).hint(format!(
@@ -80,15 +96,15 @@ impl Tier {
             }
         }
         topics.retain(is_tiered);
-        match self {
+        match deletes {
             _ if topics.is_empty() && !failures.is_empty() => {}
-            Self::Status(_) => show_status(session, &topics)?,
-            Self::Check(_) => {
+            None => show_status(session, &topics)?,
+            Some(deletes) => {
                 let brokers = admin.describe_cluster().await?.brokers;
                 let mut leaders = Leaders { session, brokers, connected: BTreeMap::new() };
                 let mut checked = Vec::new();
                 for topic in &topics {
-                    checked.push(check(&mut leaders, topic, &mut failures).await);
+                    checked.push(check(&mut leaders, topic, deletes, &mut failures).await);
                 }
                 show_checked(session, checked)?;
             }
@@ -114,6 +130,7 @@ fn show_status(session: &Session, topics: &[admin::Topic]) -> anyhow::Result<()>
             sum.tiered_bytes += tier.tiered_bytes;
             sum.local_bytes += partition.size_bytes.unwrap_or(0).unsigned_abs();
             sum.lag_bytes += tier.lag_bytes;
+            sum.unstored_seconds = sum.unstored_seconds.max(tier.unstored_ms / 1_000);
         }
         sum
     };
@@ -129,13 +146,14 @@ fn show_status(session: &Session, topics: &[admin::Topic]) -> anyhow::Result<()>
                 output::bytes(topic.tiered_bytes),
                 output::bytes(topic.local_bytes),
                 output::bytes(topic.lag_bytes),
+                format!("{} s", topic.unstored_seconds),
             ]
         };
         if document.topics.is_empty() {
             return NO_TOPICS.to_owned();
         }
         output::table(
-            &["TOPIC", "PARTITIONS", "TIERED", "ON DISK", "TO UPLOAD"],
+            &["TOPIC", "PARTITIONS", "TIERED", "ON DISK", "TO UPLOAD", "AT RISK"],
             document.topics.iter().map(row),
         )
     })
@@ -152,7 +170,7 @@ impl Leaders<'_> {
     async fn check(
         &mut self,
         leader: i32,
-        partition: PartitionRef,
+        request: CheckTierRequest,
     ) -> Result<admin::CheckTierReply, Failure> {
         let broker = self.brokers.iter().find(|broker| broker.id == leader);
         let broker = broker.ok_or_else(|| Failure::new("it has no leader"))?;
@@ -162,15 +180,23 @@ impl Leaders<'_> {
         };
         let unreachable =
             |reason: &mut String| Failure::new(format!("cannot reach broker {leader}: {reason}"));
-        connection.as_mut().map_err(unreachable)?.check_tier(partition).await
+        connection.as_mut().map_err(unreachable)?.check_tier(request).await
     }
 }
 
-async fn check(leaders: &mut Leaders<'_>, topic: &admin::Topic, failures: &mut Vec<Failure>) -> Checked {
+async fn check(
+    leaders: &mut Leaders<'_>,
+    topic: &admin::Topic,
+    delete_orphans: bool,
+    failures: &mut Vec<Failure>,
+) -> Checked {
     let mut sum = Checked { name: topic.name.clone(), ..Checked::default() };
     for &admin::Partition { partition, leader, .. } in &topic.partitions {
         let name = format!("{}-{partition}", topic.name);
-        let reply = match leaders.check(leader, PartitionRef { topic: topic.name.clone(), partition }).await {
+        let reply = match leaders
+            .check(leader, CheckTierRequest { topic: topic.name.clone(), partition, delete_orphans })
+            .await
+        {
             Ok(reply) => reply,
             Err(failure) => {
                 failures.push(failure.prefixed(&format!("cannot check {name}: ")));
@@ -182,6 +208,7 @@ async fn check(leaders: &mut Leaders<'_>, topic: &admin::Topic, failures: &mut V
         sum.unreadable_ranges += reply.unreadable_count;
         sum.unused_objects += reply.unused_objects;
         sum.unused_bytes += reply.unused_bytes;
+        sum.deleted_objects += reply.deleted_objects;
         failures.extend(reply.unreadable.into_iter().map(
             |admin::UnreadableRecords { first_offset, end_offset, object, reason }| {
                 let object = if object.is_empty() { object } else { format!(" ({object})") };
@@ -207,6 +234,7 @@ fn show_checked(session: &Session, topics: Vec<Checked>) -> anyhow::Result<()> {
                 topic.checked_partitions as u64,
                 topic.objects,
                 topic.unreadable_ranges,
+                topic.deleted_objects,
                 topic.unused_objects,
             ];
             [
@@ -219,7 +247,8 @@ fn show_checked(session: &Session, topics: Vec<Checked>) -> anyhow::Result<()> {
         if document.topics.is_empty() {
             return NO_TOPICS.to_owned();
         }
-        let headings = ["TOPIC", "PARTITIONS CHECKED", "OBJECTS", "UNREADABLE", "UNUSED", "UNUSED SIZE"];
+        let headings =
+            ["TOPIC", "PARTITIONS CHECKED", "OBJECTS", "UNREADABLE", "DELETED", "UNUSED", "UNUSED SIZE"];
         output::table(&headings, document.topics.iter().map(row))
     })
 }

@@ -1,0 +1,404 @@
+//! `ottla tier recover`: takes the place of a lost cluster, from its tiered storage alone. Every step can be repeated.
+//!
+//! The order matters. The store is claimed first, so that a cluster that still runs deletes nothing more. ACLs come before their topics.
+//! And this cluster writes its own notes only after the last step, so that a second loss in between finds the complete old ones.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Instant;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use ottla_metadata::image::MetadataImage;
+use ottla_metadata::internal_topics::{SCHEMAS, schemas_topic};
+use ottla_metadata::tier::{self, Restoration};
+use ottla_proto::admin::recover_tier_request::Step;
+use ottla_proto::admin::{
+    RecoverTierReply, RecoverTierRequest, RecoveredPartition, RecoveredTopic, UnreadableRecords,
+};
+use ottla_proto::controller::{CreateAcls, CreateTopics, RestoreTopics, RestoredTopic};
+use ottla_proto::tier::{Catalog, CatalogTopic, Group};
+use ottla_security::Principal;
+use ottla_tier::{Extent, Notes, TopicFolder};
+use ottla_tier_store::{Origin, StoreError, TierStore};
+use ottla_wire::error_code::ErrorCode;
+use tonic::{Code, Status};
+use uuid::Uuid;
+
+use super::{AdminService, status};
+
+/// Topics whose objects are listed at the same time.
+const TOPICS_AT_ONCE: usize = 16;
+/// Partitions, ACLs, quotas or resources with settings in one command to the controller.
+const ITEMS_MAX: usize = 1_000;
+/// Ranges of missing records that the reply names for one partition.
+const MISSING_MAX: usize = 10;
+
+fn cannot(message: &str, hint: &str) -> Status {
+    status(Code::FailedPrecondition, ErrorCode::InvalidRequest, message, hint)
+}
+
+fn of_store(error: StoreError) -> Status {
+    let message = format!("cannot use tiered storage: {error}");
+    let hint = match error {
+        StoreError::Format(_) => "restore an earlier version of that object, and run the command again",
+        _ => "run the command again when the store works",
+    };
+    drop(error);
+    status(Code::FailedPrecondition, ErrorCode::KafkaStorageError, &message, hint)
+}
+
+/// Whether a name fits a pattern in which `*` stands for any text.
+fn fits(pattern: &str, name: &str) -> bool {
+    let mut pieces = pattern.split('*');
+    let rest = name.strip_prefix(pieces.next().unwrap_or_default());
+    let Some(last) = pieces.next_back() else { return rest == Some("") };
+    let rest = rest.and_then(|rest| rest.strip_suffix(last));
+    rest.and_then(|rest| pieces.try_fold(rest, |rest, piece| Some(rest.split_once(piece)?.1))).is_some()
+}
+
+/// A topic of the lost cluster, and what the store has of its partitions.
+struct Found<'a> {
+    topic: &'a CatalogTopic,
+    extents: Vec<Extent>,
+    /// Partitions that start later than the last note says.
+    shortened: usize,
+    reply: RecoveredTopic,
+}
+
+async fn find<'a>(
+    store: &TierStore,
+    image: &MetadataImage,
+    notes: &Notes,
+    topic: &'a CatalogTopic,
+) -> Result<Option<Found<'a>>, StoreError> {
+    let mut reply = RecoveredTopic { name: topic.name.clone(), ..RecoveredTopic::default() };
+    let folder = TopicFolder {
+        topic_id: Uuid::from_slice(&topic.topic_id).unwrap_or_default(),
+        generation: topic.generation,
+    };
+    let (mut extents, mut shortened) = (Vec::new(), 0);
+    match tier::restoration(image, topic) {
+        Restoration::Deleted => return Ok(None),
+        Restoration::Refused(why) => reply.error = why,
+        Restoration::Done(partitions) => {
+            reply.was_recovered = true;
+            let extent = |done: &ottla_proto::tier::Recovered| Extent {
+                start_offset: done.start_offset,
+                end_offset: done.end_offset,
+                ..Extent::default()
+            };
+            extents.extend(partitions.iter().map(extent));
+        }
+        Restoration::Possible => {
+            let slices = store.slices(folder, Instant::now()).await?;
+            let keeps_all = ["retention.ms", "retention.bytes"].into_iter().all(|name| {
+                topic
+                    .settings
+                    .get(name)
+                    .or(topic.inherited.get(name))
+                    .is_some_and(|value| value.trim() == "-1")
+            });
+            let own = store.list_topic(&folder).await?;
+            extents.extend((0..topic.partitions).map(|index| {
+                let slices =
+                    slices.get(&index).into_iter().flatten().map(|part| part.object).collect::<Vec<_>>();
+                let own = own.get(&index).map(Vec::as_slice).unwrap_or_default();
+                let note = notes.of(&folder.partition(index));
+                let mut extent = Extent::of(own, &slices, &note, topic.recovered.get(&index));
+                if keeps_all {
+                    extent.keep_noted_start(&note);
+                }
+                extent
+            }));
+            let is_shortened = |(index, extent): &(i32, &Extent)| {
+                extent.missing.is_empty()
+                    && extent.start_offset > notes.of(&folder.partition(*index)).log_start_offset
+            };
+            shortened = (0..).zip(&extents).filter(is_shortened).count();
+        }
+    }
+    let partition = |(partition, extent): (i32, &Extent)| {
+        let missing = extent.missing.iter().take(MISSING_MAX);
+        let missing = missing.map(|range| UnreadableRecords {
+            first_offset: range.start,
+            end_offset: range.end,
+            ..Default::default()
+        });
+        RecoveredPartition {
+            partition,
+            start_offset: extent.start_offset,
+            end_offset: extent.end_offset,
+            missing: missing.collect(),
+        }
+    };
+    reply.partitions = (0..).zip(&extents).map(partition).collect();
+    Ok(Some(Found { topic, extents, shortened, reply }))
+}
+
+/// What the store cannot prove.
+fn doubts(found: &[Found<'_>], noted_ms: Option<i64>) -> Vec<String> {
+    if noted_ms.is_none() && !found.is_empty() {
+        let doubt = "the store has no notes of brokers, so missing objects may go unnoticed, and trimmed records can come back";
+        return vec![doubt.to_owned()];
+    }
+    let doubt = |found: &Found<'_>| {
+        let (name, count) = (&found.topic.name, found.shortened);
+        format!(
+            "topic \"{name}\" starts later than last noted in {count} of its partitions: the oldest objects have expired \
+             since, or they are missing"
+        )
+    };
+    found.iter().filter(|found| found.shortened > 0).map(doubt).collect()
+}
+
+/// Keeps the offsets for recovered partitions. None is beyond the end of its log, because new records will get those offsets.
+fn groups_of(mut groups: Vec<Group>, found: &[Found<'_>]) -> Vec<Group> {
+    let recovered = found.iter().filter(|found| found.reply.error.is_empty());
+    let topics: HashMap<&str, &Found<'_>> =
+        recovered.map(|found| (found.topic.name.as_str(), found)).collect();
+    for group in &mut groups {
+        group.offsets.retain_mut(|committed| {
+            let is_meant = |found: &&&Found<'_>| {
+                committed.topic_id.is_empty() || committed.topic_id == found.topic.topic_id
+            };
+            let found = topics.get(committed.topic.as_str()).filter(is_meant);
+            let extent =
+                found.and_then(|found| found.extents.get(usize::try_from(committed.partition).ok()?));
+            extent.inspect(|extent| committed.offset = committed.offset.min(extent.end_offset)).is_some()
+        });
+    }
+    groups.retain(|group| !group.offsets.is_empty());
+    groups
+}
+
+impl AdminService {
+    pub(super) async fn recover(
+        &self,
+        by: &Principal,
+        request: RecoverTierRequest,
+    ) -> Result<RecoverTierReply, Status> {
+        let (store, origin) = self.origin(&request).await?;
+        let (generation, catalog) = (origin.generation, &origin.catalog);
+        let image = self.image.current();
+        let owner = store.owner().await.map_err(of_store)?.filter(|owner| owner.generation >= generation);
+        let owner =
+            owner.ok_or_else(|| cannot("the store has changed meanwhile", "run the command again"))?;
+        let is_owner = owner.cluster_id == image.cluster_id();
+        let is_finished = is_owner && tier::owner_generation(&image) >= owner.generation;
+        let mut reply = RecoverTierReply {
+            url: store.url().to_owned(),
+            cluster_id: catalog.cluster_id.clone(),
+            ..Default::default()
+        };
+        if request.step() == Step::Finish {
+            if !is_owner {
+                return Err(cannot("another cluster has taken over the store meanwhile", ""));
+            }
+            self.submit(by, RestoreTopics { owner_generation: owner.generation, ..Default::default() })
+                .await?;
+            return Ok(reply);
+        }
+        if !is_finished {
+            reply.schemas = store.schemas(generation).await.map_err(of_store)?.records;
+            let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+            (reply.acls, reply.quotas, reply.settings) =
+                (count(catalog.acls.len()), count(catalog.quotas.len()), count(catalog.settings.len()));
+        }
+        if !is_owner {
+            Self::check_new(&image, !reply.schemas.is_empty())?;
+        }
+        let is_wanted = |name: &str| {
+            request.topics.is_empty() || request.topics.iter().any(|pattern| fits(pattern, name))
+        };
+        if let Some(pattern) = request
+            .topics
+            .iter()
+            .find(|pattern| !catalog.topics.iter().any(|topic| fits(pattern, &topic.name)))
+        {
+            return Err(cannot(
+                &format!("the store has no topic \"{pattern}\""),
+                "'ottla tier recover --dry-run' lists its topics",
+            ));
+        }
+        let restores = request.step() == Step::Restore;
+        if restores && !is_owner {
+            self.check_change(by).await?;
+            if store.claim(owner.generation + 1).await.map_err(of_store)?.cluster_id != image.cluster_id() {
+                return Err(cannot("another cluster has taken over the store at the same time", ""));
+            }
+            tracing::warn!(target: "ottla::audit", %by, plane = "admin", what = catalog.cluster_id, "took over the tiered storage of another cluster");
+        }
+        let (notes, noted_ms) = store.origin_notes(&origin).await.map_err(of_store)?;
+        let wanted = catalog.topics.iter().filter(|topic| is_wanted(&topic.name));
+        let finding = wanted.map(|topic| find(&store, &image, &notes, topic)).collect::<Vec<_>>();
+        let found: Vec<_> =
+            stream::iter(finding).buffered(TOPICS_AT_ONCE).try_collect().await.map_err(of_store)?;
+        let mut found: Vec<Found<'_>> = found.into_iter().flatten().collect();
+        reply.warnings = doubts(&found, noted_ms);
+        if self.authorizer.is_none() && !catalog.acls.is_empty() {
+            reply.warnings.push(
+                "the lost cluster had ACLs, but this one has no authorizer, so they have no effect"
+                    .to_owned(),
+            );
+        }
+        if restores {
+            if !is_finished {
+                self.restore_rules(by, catalog, &mut reply).await?;
+            }
+            self.restore_topics(by, catalog, &mut found, &mut reply.warnings).await?;
+        }
+        reply.groups = groups_of(store.groups(&origin).await.map_err(of_store)?, &found);
+        reply.noted_ms = noted_ms.unwrap_or(0);
+        reply.other_topics = catalog.other_topics.iter().filter(|name| is_wanted(name)).cloned().collect();
+        reply.topics = found.into_iter().map(|found| found.reply).collect();
+        Ok(reply)
+    }
+
+    /// This broker's store, and the cluster that has left it.
+    async fn origin(&self, request: &RecoverTierRequest) -> Result<(Arc<TierStore>, Origin), Status> {
+        let store = self.replicas.get().and_then(|replicas| replicas.shared().options.tier.clone()).ok_or_else(|| {
+            let hint = "set remote.log.storage.system.enable=true and the lost cluster's ottla.tier.url on all nodes, and ask a broker";
+            cannot(&format!("node {} is no running broker with tiered storage", self.node_id), hint)
+        })?;
+        let url = store.url();
+        if !request.url.is_empty() && request.url.trim_end_matches('/') != url.trim_end_matches('/') {
+            return Err(cannot(
+                &format!("this cluster uses the store {url}"),
+                "set ottla.tier.url on all brokers to the store of the lost cluster",
+            ));
+        }
+        if store.is_read_only() && request.step() != Step::Look {
+            return Err(cannot(
+                "this cluster only reads the store (ottla.tier.read.only)",
+                "recover into a new, empty cluster",
+            ));
+        }
+        let origin = store.origin(self.image.current().cluster_id()).await.map_err(of_store)?;
+        let nothing = || {
+            cannot(
+                &format!("no other cluster has left anything in {url}"),
+                "check that ottla.tier.url is the lost cluster's",
+            )
+        };
+        let origin = origin.ok_or_else(nothing)?;
+        Ok((store, origin))
+    }
+
+    /// A cluster that has owned the store before would lose its own records in it. And two registries would give out the same ids.
+    fn check_new(image: &MetadataImage, brings_schemas: bool) -> Result<(), Status> {
+        let own = tier::tiered_topics(image).map(|(topic, _)| &*topic.name).next();
+        let own =
+            own.or_else(|| (brings_schemas && image.topic_by_name(SCHEMAS).is_some()).then_some(SCHEMAS));
+        own.map_or(Ok(()), |name| {
+            Err(cannot(
+                &format!("this cluster already has the topic {name}"),
+                "recover into a new, empty cluster",
+            ))
+        })
+    }
+
+    /// ACLs, quotas, settings, and the topic for the schemas.
+    async fn restore_rules(
+        &self,
+        by: &Principal,
+        catalog: &Catalog,
+        reply: &mut RecoverTierReply,
+    ) -> Result<(), Status> {
+        for acls in catalog.acls.chunks(ITEMS_MAX) {
+            let created = self.submit_unmetered(by, CreateAcls { acls: acls.to_vec() }).await?;
+            // Without it, somebody could get what it denies.
+            if let Some(refused) = created.acls.iter().find(|acl| acl.error_code != 0) {
+                return Err(cannot(&format!("cannot restore an ACL: {}", refused.message), ""));
+            }
+        }
+        for quotas in catalog.quotas.chunks(ITEMS_MAX) {
+            let altered = self.submit_unmetered(by, tier::restored_quotas(quotas)).await?.entries;
+            let refused = altered.iter().filter(|quota| quota.error_code != 0);
+            reply.warnings.extend(refused.map(|quota| format!("cannot restore a quota: {}", quota.message)));
+        }
+        for command in tier::restored_settings(&catalog.settings, ITEMS_MAX) {
+            let altered = self.submit_unmetered(by, command).await?.resources;
+            let refused = altered.iter().filter(|resource| resource.error_code != 0);
+            let name =
+                |name: &str| if name.is_empty() { "the cluster".to_owned() } else { format!("\"{name}\"") };
+            reply.warnings.extend(refused.map(|one| {
+                format!("cannot restore the settings of {}: {}", name(&one.resource_name), one.message)
+            }));
+        }
+        if !reply.schemas.is_empty() {
+            let brokers = i32::try_from(self.image.current().brokers().count()).unwrap_or(i32::MAX);
+            self.submit_unmetered(
+                by,
+                CreateTopics { validate_only: false, topics: vec![schemas_topic(brokers)] },
+            )
+            .await?;
+        }
+        Ok(())
+    }
+
+    async fn restore_topics(
+        &self,
+        by: &Principal,
+        catalog: &Catalog,
+        found: &mut [Found<'_>],
+        warnings: &mut Vec<String>,
+    ) -> Result<(), Status> {
+        let image = self.image.current();
+        let mut commands: Vec<(usize, Vec<RestoredTopic>)> = Vec::new();
+        for Found { topic, extents, .. } in
+            found.iter().filter(|found| !found.reply.was_recovered && found.reply.error.is_empty())
+        {
+            let offsets =
+                extents.iter().map(|extent| (extent.start_offset..extent.end_offset, extent.leader_epoch));
+            let restored =
+                tier::recovered_topic(&image, &self.properties, self.node_id, topic, offsets.collect());
+            let factor = restored.topic.as_ref().map_or(0, |new| new.replication_factor);
+            if factor < topic.replication_factor {
+                warnings.push(format!(
+                    "topic \"{}\" had {} replicas and gets {factor}, because there are no more brokers",
+                    topic.name, topic.replication_factor
+                ));
+            }
+            match commands.last_mut().filter(|(partitions, _)| *partitions + extents.len() <= ITEMS_MAX) {
+                Some((partitions, topics)) => {
+                    *partitions += extents.len();
+                    topics.push(restored);
+                }
+                None => commands.push((extents.len(), vec![restored])),
+            }
+        }
+        let mut errors = BTreeMap::new();
+        for (_, topics) in commands {
+            let command =
+                RestoreTopics { topics, next_producer_id: catalog.next_producer_id, owner_generation: 0 };
+            let created = self.submit_unmetered(by, command).await?.topics;
+            errors.extend(
+                created
+                    .into_iter()
+                    .filter(|topic| topic.error_code != 0)
+                    .map(|topic| (topic.name, topic.message)),
+            );
+        }
+        for found in found {
+            if let Some(error) = errors.remove(&found.topic.name) {
+                (found.reply.error, found.reply.partitions) = (error, Vec::new());
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_star_stands_for_any_text() {
+        let fitting = ["orders", "*", "or*", "*ers", "o*d*s", "orders*"];
+        let others = ["order", "", "r*", "orders*s", "o*s*d"];
+        assert!(
+            fitting.iter().all(|pattern| fits(pattern, "orders"))
+                && !others.iter().any(|pattern| fits(pattern, "orders"))
+        );
+    }
+}

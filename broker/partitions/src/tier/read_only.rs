@@ -1,0 +1,229 @@
+//! A cluster that only reads the store of another one (`ottla.tier.read.only`).
+//!
+//! Its first broker creates and deletes topics as the other cluster's catalog says. Each partition has one replica with an empty log.
+//! When the other cluster's notes about the partition change, the leader lists its objects, and moves the empty log behind them.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+use ottla_link::log_limit::LogLimit;
+use ottla_link::{ControllerClient, SubmitError};
+use ottla_metadata::image::MetadataImage;
+use ottla_metadata::tier::{read_only_topic, tiered_topics};
+use ottla_proto::controller::{
+    CreatePartitions, CreatedTopic, DeleteTopics, NewPartitions, RestoreTopics, TopicName,
+};
+use ottla_proto::tier::{Catalog, CatalogTopic, Recovered, ReplicaNote};
+use ottla_replica::Input;
+use ottla_tier::{Extent, Folder, Part, TierIndex};
+use ottla_tier_store::{StoreError, TierStore};
+
+use super::leader::with_valid_offsets;
+use super::{is_first_broker, on_disk, rounds};
+use crate::manager::ReplicaManager;
+use crate::partition::{Partition, State};
+use crate::waiter::Wakes;
+
+/// What the other cluster says about a partition.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Told {
+    note: ReplicaNote,
+    recovered: Option<Recovered>,
+    /// When this broker has read it. A listing from before that can lack objects.
+    at: Instant,
+}
+
+pub(super) async fn run(manager: &Arc<ReplicaManager>, store: &TierStore, controller: &ControllerClient) {
+    let mut rounds = rounds(manager);
+    loop {
+        rounds.tick().await;
+        match round(manager, store, controller).await {
+            // The store logs an outage.
+            Ok(()) | Err(StoreError::Store(_)) => {}
+            Err(error) => warn("", &error.to_string()),
+        }
+    }
+}
+
+fn warn(topic: &str, error: &str) {
+    static FAILED: LogLimit = LogLimit::of_troubles();
+    if let Some(left_out) = FAILED.line(&topic) {
+        tracing::warn!(topic, error, left_out, "cannot follow the cluster that owns tiered storage");
+    }
+}
+
+async fn round(
+    manager: &Arc<ReplicaManager>,
+    store: &TierStore,
+    controller: &ControllerClient,
+) -> Result<(), StoreError> {
+    let image = manager.image();
+    let Some(origin) = store.origin(image.cluster_id()).await? else {
+        warn("", "the store has no catalog yet; check ottla.tier.url");
+        return Ok(());
+    };
+    if is_first_broker(manager)
+        && let Err(error) = follow_topics(&image, &origin.catalog, controller).await
+    {
+        warn("", &error.to_string());
+    }
+    let (notes, _) = store.origin_notes(&origin).await?;
+    let (manager, missed, at) = (Arc::clone(manager), store.take_missed(), Instant::now());
+    on_disk(move || {
+        let topics: HashMap<&[u8], &CatalogTopic> =
+            origin.catalog.topics.iter().map(|topic| (&*topic.topic_id, topic)).collect();
+        for partition in manager.partitions() {
+            let Some(topic) = topics.get(&partition.topic_id().as_bytes()[..]) else { continue };
+            let state = &mut *partition.lock();
+            let Some(tier) = state.tier.as_deref_mut() else { continue };
+            let folder = tier.folder(&partition);
+            let told = Told {
+                note: notes.of(&folder),
+                recovered: topic.recovered.get(&folder.partition).cloned(),
+                at,
+            };
+            let progress = tier.progress(state.machine.leader_epoch());
+            if missed.contains(&folder)
+                || progress.followed.as_ref().is_none_or(|followed| followed.note != told.note)
+            {
+                progress.to_follow = Some(told);
+            }
+        }
+    })
+    .await;
+    Ok(())
+}
+
+/// Deletes first, because a new topic can have the name of an old one.
+async fn follow_topics(
+    image: &MetadataImage,
+    catalog: &Catalog,
+    controller: &ControllerClient,
+) -> Result<(), SubmitError> {
+    let mut theirs: HashMap<&[u8], &CatalogTopic> =
+        catalog.topics.iter().map(|topic| (&*topic.topic_id, topic)).collect();
+    let (mut gone, mut grown) = (Vec::new(), Vec::new());
+    for (own, generation) in tiered_topics(image) {
+        match theirs.remove(&own.id.0.as_bytes()[..]).filter(|topic| topic.generation == generation) {
+            None => gone.push(TopicName {
+                topic_id: Bytes::copy_from_slice(own.id.0.as_bytes()),
+                ..Default::default()
+            }),
+            Some(topic)
+                if usize::try_from(topic.partitions).is_ok_and(|count| count > own.partitions.len()) =>
+            {
+                grown.push(NewPartitions {
+                    name: topic.name.clone(),
+                    count: topic.partitions,
+                    ..Default::default()
+                });
+            }
+            Some(_) => {}
+        }
+    }
+    let patience = ControllerClient::PATIENCE;
+    let warn_of = |topics: Vec<CreatedTopic>| {
+        topics
+            .iter()
+            .filter(|topic| topic.error_code != 0)
+            .for_each(|topic| warn(&topic.name, &topic.message));
+    };
+    if !gone.is_empty() {
+        controller.submit(DeleteTopics { topics: gone }, patience).await?;
+    }
+    if !grown.is_empty() {
+        warn_of(
+            controller
+                .submit(CreatePartitions { validate_only: false, topics: grown }, patience)
+                .await?
+                .reply
+                .topics,
+        );
+    }
+    for topic in theirs.into_values() {
+        let command = RestoreTopics { topics: vec![read_only_topic(topic)], ..Default::default() };
+        warn_of(controller.submit(command, patience).await?.reply.topics);
+    }
+    Ok(())
+}
+
+/// What a look into the store has found.
+#[derive(Debug)]
+pub(super) struct Followed {
+    told: Told,
+    extent: Extent,
+    parts: Vec<Part>,
+}
+
+pub(super) async fn follow(
+    store: &TierStore,
+    folder: &Folder,
+    index: &TierIndex,
+    told: Told,
+) -> Result<Followed, StoreError> {
+    // In this order, a slice that is swept in between is in an object that is listed.
+    let slices = store.slices(folder.topic(), told.at).await?;
+    let mut parts = slices.get(&folder.partition).cloned().unwrap_or_default();
+    let mut found = store.list(folder, i64::MAX).await?;
+    let own: Vec<_> = found.iter().map(|(name, _)| *name).collect();
+    let extent = Extent::of(
+        &own,
+        &parts.iter().map(|part| part.object).collect::<Vec<_>>(),
+        &told.note,
+        told.recovered.as_ref(),
+    );
+    // The other cluster may have deleted an object that is listed here, because it had the same records twice.
+    let existing: HashSet<_> = own.into_iter().collect();
+    let index = index.with_only(|part| part.shared.is_none() && existing.contains(&part.object));
+    found.retain(|(name, _)| !index.lists_own_objects_for(name.first_offset..name.end_offset));
+    parts.extend(store.describe(folder, found).await?);
+    parts.extend(index.parts());
+    Ok(Followed { parts: with_valid_offsets(parts, told.recovered.as_ref()), extent, told })
+}
+
+impl Partition {
+    pub(super) fn take_followed(
+        &self,
+        state: &mut State,
+        Followed { told, extent, parts }: Followed,
+        wakes: &mut Wakes,
+    ) {
+        let leader_epoch = state.machine.leader_epoch();
+        let (Some(log), Some(tier)) = (state.log.as_deref_mut(), state.tier.as_deref_mut()) else { return };
+        let mut move_log = || {
+            if extent.end_offset > log.end_offset() {
+                let mut past = log.past_at(log.end_offset())?;
+                past.epochs = vec![(leader_epoch, extent.end_offset)];
+                log.start_after(&past, extent.end_offset)?;
+            }
+            tier.index =
+                TierIndex::new(tier.rules.generation, extent.start_offset.max(tier.index.log_start_offset()));
+            tier.index.fill(parts.clone(), log.end_offset());
+            tier.is_start_known = true;
+            tier.save(log)
+        };
+        if let Err(error) = move_log() {
+            return self.broken(state, &error, wakes);
+        }
+        let (log_start, log_end) = (tier.index.log_start_offset(), log.end_offset());
+        let progress = tier.progress(leader_epoch);
+        progress.to_follow.take_if(|next| *next == told);
+        progress.followed = Some(told);
+        for input in [
+            Input::Appended { log_end },
+            Input::Synced { synced_end: log_end },
+            Input::LogStartMoved { log_start },
+        ] {
+            self.step(state, input, wakes);
+        }
+        Self::mark_all(state, wakes);
+    }
+
+    /// Whether this is a topic of the other cluster, which nobody can change here.
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.shared.options.tier.as_ref().is_some_and(|store| store.is_read_only())
+            && self.loaded_rules().tier().is_some()
+    }
+}

@@ -1,0 +1,170 @@
+//! What a cluster notes about itself in the store: `cluster/<owner generation>/<note>`. Unlike records, a note is replaced as a whole.
+
+use std::collections::{BTreeMap, HashSet};
+use std::fmt;
+
+use bytes::Bytes;
+use futures_util::{TryStreamExt, future};
+use object_store::ObjectStoreExt;
+use object_store::path::Path;
+use ottla_proto::tier::{Catalog, Group, GroupOffsets, ReplicaNotes, SchemaRecords};
+use ottla_tier::exchange::Message;
+use ottla_tier::{FormatError, Notes, unseal};
+
+use crate::objects::StoreError;
+use crate::store::{Operation, TierStore};
+
+/// A note, and who writes it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Note {
+    /// The [`Catalog`], by the first broker.
+    Catalog,
+    /// The [`SchemaRecords`], by the leader of `_schemas`.
+    Schemas,
+    /// The [`ReplicaNotes`] of a broker, by itself.
+    Replicas(i32),
+    /// The [`GroupOffsets`] in a partition of `__consumer_offsets`, by its leader.
+    Groups(i32),
+}
+
+impl fmt::Display for Note {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Catalog => f.write_str("catalog"),
+            Self::Schemas => f.write_str("schemas"),
+            Self::Replicas(broker) => write!(f, "replicas/{broker}"),
+            Self::Groups(partition) => write!(f, "groups/{partition}"),
+        }
+    }
+}
+
+fn path_of(generation: u32, name: impl fmt::Display) -> Path {
+    Path::from(format!("cluster/{generation:010}/{name}"))
+}
+
+/// The catalog that another cluster has left.
+#[derive(Debug, Clone)]
+pub struct Origin {
+    /// In which that cluster owned the store.
+    pub generation: u32,
+    /// Its metadata, with the topics of earlier clusters that nobody has recovered yet.
+    pub catalog: Catalog,
+    /// For each generation, the ids of the topics that its notes are about.
+    topic_ids: Vec<(u32, HashSet<Bytes>)>,
+}
+
+impl TierStore {
+    /// Replaces a note with what [`ottla_tier::seal`] has made of it.
+    pub async fn put_note(&self, note: Note, sealed: Bytes) -> Result<(), StoreError> {
+        let path = path_of(self.notes_generation().await?, note);
+        self.request(Operation::Put, async { Ok(self.client.put(&path, sealed.into()).await.map(drop)?) })
+            .await
+    }
+
+    /// A note, and when it was written in milliseconds since 1970.
+    async fn read_note<T: Message + Default>(&self, path: &Path) -> Result<Option<(T, i64)>, StoreError> {
+        let (bytes, written_ms) = match self.get_whole(path).await {
+            Err(StoreError::Missing(_)) => return Ok(None),
+            read => read?,
+        };
+        let (note, _) =
+            unseal(&bytes).map_err(|error| FormatError::Damaged(format!("cannot read {path}: {error}")))?;
+        Ok(Some((note, written_ms)))
+    }
+
+    /// Gives all notes of one kind to `take`. Returns when the newest was written.
+    async fn read_notes<T: Message + Default>(
+        &self,
+        folder: Path,
+        mut take: impl FnMut(T),
+    ) -> Result<Option<i64>, StoreError> {
+        let is_note = |path: &Path| path.filename().is_some_and(|name| name.parse::<i32>().is_ok());
+        let found = self
+            .client
+            .list(Some(&folder))
+            .map_ok(|object| object.location)
+            .try_filter(|path| future::ready(is_note(path)));
+        let paths: Vec<Path> =
+            self.request(Operation::List, async { Ok(found.try_collect().await?) }).await?;
+        let mut newest_ms = None;
+        for path in paths {
+            if let Some((note, written_ms)) = self.read_note(&path).await? {
+                take(note);
+                newest_ms = newest_ms.max(Some(written_ms));
+            }
+        }
+        Ok(newest_ms)
+    }
+
+    /// The newest catalog that is not this cluster's own.
+    pub async fn origin(&self, own_cluster_id: &str) -> Result<Option<Origin>, StoreError> {
+        let highest = self.owner().await?.map_or(0, |owner| owner.generation);
+        let (mut origin, mut seen_ids, mut seen_names) = (None::<Origin>, HashSet::new(), HashSet::new());
+        for generation in (1..=highest).rev() {
+            let found = self.catalog(generation).await?;
+            let Some(mut catalog) = found.filter(|catalog| catalog.cluster_id != own_cluster_id) else {
+                continue;
+            };
+            let mut topics = std::mem::take(&mut catalog.topics);
+            topics.retain(|topic| {
+                seen_ids.insert(topic.topic_id.clone()) && seen_names.insert(topic.name.clone())
+            });
+            seen_ids.extend(catalog.taken_topic_ids.iter().cloned());
+            let origin = origin.get_or_insert(Origin { generation, catalog, topic_ids: Vec::new() });
+            if !topics.is_empty() {
+                origin
+                    .topic_ids
+                    .push((generation, topics.iter().map(|topic| topic.topic_id.clone()).collect()));
+            }
+            origin.catalog.topics.extend(topics);
+        }
+        Ok(origin)
+    }
+
+    pub(crate) async fn catalog(&self, generation: u32) -> Result<Option<Catalog>, StoreError> {
+        Ok(self.read_note(&path_of(generation, Note::Catalog)).await?.map(|(catalog, _)| catalog))
+    }
+
+    /// What brokers have noted about the partitions of an origin, and when the last one did.
+    pub async fn origin_notes(&self, origin: &Origin) -> Result<(Notes, Option<i64>), StoreError> {
+        let (mut notes, mut newest_ms) = (Notes::default(), None);
+        for (generation, ids) in &origin.topic_ids {
+            let take = |read: ReplicaNotes| {
+                let wanted = read.replicas.into_iter().filter(|note| ids.contains(&note.topic_id));
+                wanted.for_each(|note| notes.add(note));
+            };
+            newest_ms = newest_ms.max(self.read_notes(path_of(*generation, "replicas"), take).await?);
+        }
+        Ok((notes, newest_ms))
+    }
+
+    /// What the brokers of a generation have noted about their replicas.
+    pub async fn replica_notes(&self, generation: u32) -> Result<Notes, StoreError> {
+        let mut notes = Notes::default();
+        let take = |read: ReplicaNotes| read.replicas.into_iter().for_each(|note| notes.add(note));
+        self.read_notes(path_of(generation, "replicas"), take).await?;
+        Ok(notes)
+    }
+
+    /// The committed offsets for the topics of an origin.
+    pub async fn groups(&self, origin: &Origin) -> Result<Vec<Group>, StoreError> {
+        let mut groups = BTreeMap::<String, Vec<_>>::new();
+        for (generation, ids) in &origin.topic_ids {
+            let topics = origin.catalog.topics.iter().filter(|topic| ids.contains(&topic.topic_id));
+            let names: HashSet<&str> = topics.map(|topic| topic.name.as_str()).collect();
+            let take = |read: GroupOffsets| {
+                for Group { name, offsets } in read.groups {
+                    let wanted = offsets.into_iter().filter(|offset| names.contains(offset.topic.as_str()));
+                    groups.entry(name).or_default().extend(wanted);
+                }
+            };
+            self.read_notes(path_of(*generation, "groups"), take).await?;
+        }
+        Ok(groups.into_iter().map(|(name, offsets)| Group { name, offsets }).collect())
+    }
+
+    /// The schemas of a generation.
+    pub async fn schemas(&self, generation: u32) -> Result<SchemaRecords, StoreError> {
+        Ok(self.read_note(&path_of(generation, Note::Schemas)).await?.unwrap_or_default().0)
+    }
+}
