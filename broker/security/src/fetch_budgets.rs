@@ -1,4 +1,4 @@
-//! Limits the files that responses keep open, and the partitions that fetches wait for.
+//! Limits the files that responses keep open, the partitions that fetches wait for, and the bytes of all requests that wait.
 //!
 //! A response to a fetch refers to its records as ranges of log files, and each file stays open until the client has read its range. Without
 //! a limit, a client that asks for many partitions and reads slowly could use up the process's files, and appends would fail.
@@ -28,10 +28,16 @@ const PARTITIONS_OF_FETCH: usize = 8;
 /// Whatever the others do, a client can have one waiting fetch of this size.
 const AWAITED_PARTITIONS_MIN: usize = 1_000;
 
+/// Bytes of all waiting requests, and of the small responses that are queued behind them.
+const PARKED_BYTES_MAX: usize = 128 << 20;
+/// Whatever the others do, a client can have one waiting request of this size.
+const PARKED_BYTES_MIN: usize = 256 << 10;
+
 /// A waiting fetch looks at so many partitions with too few bytes before it begins to pause.
 const PROMPT_LOOKS_MAX: usize = 64;
 
 static AWAITED: LazyLock<Budget> = LazyLock::new(|| Budget::new(AWAITED_PARTITIONS_MAX));
+static PARKED: LazyLock<Budget> = LazyLock::new(|| Budget::new(PARKED_BYTES_MAX));
 static FILES: LazyLock<Budget> = LazyLock::new(|| {
     let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     Budget::new(usize::try_from(limit / SHARE_OF_LIMIT).unwrap_or(usize::MAX).max(FILES_MIN))
@@ -50,7 +56,7 @@ struct Budget {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Reader(Option<u64>);
 
-/// Files, or partitions, that count until this is dropped.
+/// Files, partitions or bytes that count until this is dropped.
 #[derive(Debug)]
 pub struct Held {
     budget: &'static Budget,
@@ -107,6 +113,11 @@ impl Reader {
     /// Counts the files of a response.
     pub fn hold(self, count: usize) -> Option<Held> {
         FILES.hold(self, count)
+    }
+
+    /// Counts bytes that stay in memory for as long as a request waits. `None`: this client has too many, or all clients together.
+    pub fn park(self, bytes: usize) -> Option<Held> {
+        PARKED.try_hold(self.0?, bytes, PARKED_BYTES_MIN)
     }
 
     /// Counts a fetch that is about to wait. `None`: too many wait already, so answer it now.

@@ -14,6 +14,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use ottla_link::control_runtime::aside;
 use ottla_security::entrance::Guest;
+use ottla_security::fetch_budgets::{Held, Reader};
 use ottla_security::memory::{Memory, STALL_BYTES, STALL_LOOK};
 use ottla_security::principal_mapping::CertifiedClient;
 use ottla_security::recipient::Recipient;
@@ -42,6 +43,8 @@ use crate::metrics::RequestTimes;
 const IN_FLIGHT_REQUESTS_MAX: usize = 128;
 /// Bytes of a connection's requests that wait for something. Decoded, they take ten times as much.
 const WAITING_BYTES_MAX: usize = 4 << 20;
+/// Every connection can have so many bytes wait. Beyond that, they count for its client.
+const PARKED_BYTES_FREE: usize = 16 << 10;
 /// Most bytes of answers that the client has not read yet. At this limit, the connection stops reading requests.
 const UNWRITTEN_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// Longest time for a TLS handshake.
@@ -95,6 +98,8 @@ pub(crate) enum Ending {
     Silent,
     #[error("the connection holds memory but makes no progress (ottla.connections.stalled.max.ms)")]
     Stalled,
+    #[error("too many bytes of this client's requests, or of all clients', are waiting for their answers")]
+    TooMuchWaits,
     #[error("the node is stopping, or closed the connection to make room for another client")]
     Stopping,
     #[error("{0}")]
@@ -361,7 +366,7 @@ impl Connection {
 
     /// Queues an answer that is there since `now` (`None`: at once); a quota may have it that nothing is read for a while.
     fn push(&mut self, arrived: Arrived, now: Option<Instant>) {
-        let Arrived { response, charge, waited_bytes } = arrived;
+        let Arrived { response, charge, waited_bytes, parked: _ } = arrived;
         self.waiting_bytes -= waited_bytes;
         self.clock.answered(now, &response);
         if response.mute_ms > 0 {
@@ -486,27 +491,37 @@ impl Connection {
 
     /// Queues what comes of a request, be it that the connection ends.
     fn take(&mut self, answer: Answer, asked: Asked) -> Result<(), Ending> {
-        if matches!(answer, Answer::Waiting(_) | Answer::Exclusive(_)) {
-            self.waiting_bytes += asked.held_bytes;
-        }
+        self.exclusive |= matches!(answer, Answer::Exclusive(_));
         match answer {
             Answer::Ready(response) if self.waiting.is_empty() => {
                 self.push(Arrived::new(response, asked, &self.recipient), None);
             }
             Answer::Ready(response) => {
-                self.waiting.push_back(InFlight::here(response, asked, &self.recipient));
+                let mut arrived = Arrived::new(response, asked, &self.recipient);
+                if arrived.charge.is_none() && arrived.response.files.is_empty() {
+                    arrived.waited_bytes = arrived.response.segments.length();
+                    arrived.parked = self.park(arrived.waited_bytes)?;
+                }
+                self.waiting.push_back(InFlight::Here(Some(arrived)));
             }
-            Answer::Waiting(future) => {
-                self.waiting.push_back(InFlight::Later(future, asked, Arc::clone(&self.recipient)));
-            }
-            Answer::Exclusive(future) => {
-                self.exclusive = true;
-                self.waiting.push_back(InFlight::Later(future, asked, Arc::clone(&self.recipient)));
+            Answer::Waiting(future) | Answer::Exclusive(future) => {
+                let parked = self.park(asked.held_bytes)?;
+                self.waiting.push_back(InFlight::Later(future, asked, Arc::clone(&self.recipient), parked));
             }
             Answer::None => {}
             Answer::Close(reason) => return Err(Ending::Refused(reason)),
         }
         Ok(())
+    }
+
+    /// Counts bytes that stay in memory until an answer is there. A client can make that take weeks, on thousands of connections.
+    fn park(&mut self, bytes: usize) -> Result<Option<Held>, Ending> {
+        self.waiting_bytes += bytes;
+        if bytes == 0 || self.waiting_bytes <= PARKED_BYTES_FREE || self.client.is_broker {
+            return Ok(None);
+        }
+        let reader = Reader::client(&self.client.principal, &self.client.host);
+        reader.park(bytes).map(Some).ok_or(Ending::TooMuchWaits)
     }
 
     /// Dispatches all complete frames, as far as the limits allow; returns whether there was one.

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use ottla_security::memory::{Charge, Memory};
+use ottla_wire::api::ApiKey;
 
 use super::stream::ReadSide;
 
@@ -18,6 +19,9 @@ const READ_BYTES_TRUSTED: usize = 1024 * 1024;
 
 /// The same for a client that has not signed in: it says little before that.
 const STRANGER_BYTES_TRUSTED: usize = 8 * 1024;
+
+/// A larger frame fills a good part of its buffer.
+const COPIED_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// A frame waits for memory as long as this.
 const MEMORY_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -124,7 +128,10 @@ impl FrameReader {
         let mut frame = self.buffer.split_to(4 + length);
         let _ = frame.split_to(4);
         self.last_frame_bytes = length;
-        Ok(Some(frame.freeze()))
+        // A request that waits would keep the whole buffer, which can be far larger. Records are in the log before their request waits.
+        let is_copied =
+            length <= COPIED_BYTES_MAX && !frame.starts_with(&ApiKey::Produce.code().to_be_bytes());
+        Ok(Some(if is_copied { Bytes::copy_from_slice(&frame) } else { frame.freeze() }))
     }
 
     /// Whether the next frame is complete.

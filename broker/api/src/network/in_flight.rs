@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use ottla_security::fetch_budgets::Held;
 use ottla_security::recipient::{AnswerCharge, Recipient};
 use ottla_wire::api::ApiKey;
 
@@ -49,6 +50,8 @@ pub(super) struct Arrived {
     pub(super) charge: Option<AnswerCharge>,
     /// Bytes of the request, if it had to wait.
     pub(super) waited_bytes: usize,
+    /// Counts it while it is queued behind another answer.
+    pub(super) parked: Option<Held>,
 }
 
 impl Arrived {
@@ -57,20 +60,14 @@ impl Arrived {
         let of_files: u64 = response.files.iter().map(|range| range.length).sum();
         let bytes =
             response.segments.length().saturating_sub(usize::try_from(of_files).unwrap_or(usize::MAX));
-        Self { charge: recipient.charge(asked.api, bytes), response, waited_bytes: 0 }
+        Self { charge: recipient.charge(asked.api, bytes), response, waited_bytes: 0, parked: None }
     }
 }
 
 /// An answer that is there or comes later.
 pub(super) enum InFlight {
     Here(Option<Arrived>),
-    Later(Pin<Box<dyn Future<Output = Response> + Send>>, Asked, Arc<Recipient>),
-}
-
-impl InFlight {
-    pub(super) fn here(response: Response, asked: Asked, recipient: &Recipient) -> Self {
-        Self::Here(Some(Arrived::new(response, asked, recipient)))
-    }
+    Later(Pin<Box<dyn Future<Output = Response> + Send>>, Asked, Arc<Recipient>, Option<Held>),
 }
 
 impl Future for InFlight {
@@ -80,10 +77,11 @@ impl Future for InFlight {
         match &mut *self {
             // It is asked once.
             Self::Here(arrived) => arrived.take().map_or(Poll::Pending, Poll::Ready),
-            Self::Later(answer, asked, recipient) => {
+            Self::Later(answer, asked, recipient, parked) => {
                 let response = ready!(answer.as_mut().poll(task));
                 Poll::Ready(Arrived {
                     waited_bytes: asked.held_bytes,
+                    parked: parked.take(),
                     ..Arrived::new(response, *asked, recipient)
                 })
             }

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures_util::{FutureExt, StreamExt};
 use ottla_partitions::replication::peer::{Peer, PeerError};
 use ottla_security::properties::Properties;
 use ottla_security::sasl::scram::ScramMechanism;
@@ -462,4 +463,39 @@ async fn a_client_with_many_connections_and_slow_requests_gets_no_more_turns_tha
     overtaken_by.sort_unstable();
     assert!(overtaken_by[3] < CONNECTIONS / 5, "{overtaken_by:?}");
     assert!(slow_ones.load(Ordering::Relaxed) < CONNECTIONS * 20, "the slow requests were over too early");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn waiting_requests_of_one_client_share_a_limit_whatever_connection_they_use() {
+    const JOIN_GROUP: u8 = 11;
+    const REQUEST_BYTES: u32 = 1 << 20;
+    let (dispatched, mut seen) = tokio::sync::mpsc::unbounded_channel();
+    let handler: Handler = Arc::new(move |_: &mut Client, frame: Bytes| {
+        // The connection keeps this future, and so the sender, for as long as the request waits.
+        let (waits, is_dropped) = tokio::sync::oneshot::channel::<()>();
+        dispatched.send(is_dropped).unwrap();
+        Answer::Waiting(Box::pin(async move {
+            let _kept = (frame, waits);
+            std::future::pending().await
+        }))
+    });
+    let server = Server::start(SecurityProtocol::Plaintext, &properties(&[]), handler).await;
+    let mut request = [&REQUEST_BYTES.to_be_bytes()[..], &[0, JOIN_GROUP]].concat();
+    request.resize(4 + REQUEST_BYTES as usize, 0);
+    let (mut streams, mut requests) = (Vec::new(), Vec::new());
+    for host in std::iter::repeat_n(79, 70).chain([80]) {
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, host], 0).into()).unwrap();
+        let mut stream = socket.connect(server.address).await.unwrap();
+        stream.write_all(&request).await.unwrap();
+        requests.push(tokio::time::timeout(PATIENCE, seen.recv()).await.unwrap().unwrap());
+        streams.push(stream);
+    }
+    let mut of_other_client = requests.pop().unwrap();
+    let mut of_one_client: futures_util::stream::FuturesUnordered<_> = requests.into_iter().collect();
+    // 64 of them fit into 64 MiB.
+    while of_one_client.len() > 64 {
+        tokio::time::timeout(PATIENCE, of_one_client.next()).await.unwrap();
+    }
+    assert!(of_one_client.next().now_or_never().is_none() && (&mut of_other_client).now_or_never().is_none());
 }
