@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use ottla_api::context::BrokerContext;
+use ottla_metadata::image::MetadataImage;
 use ottla_wire::messages::{
     ConsumerGroupDescribeRequest, DescribeGroupsRequest, DescribeShareGroupOffsetsRequest,
     OffsetFetchRequest, Request, ShareGroupDescribeRequest, StreamsGroupDescribeRequest,
@@ -29,6 +30,11 @@ const SHARE_GROUP_OFFSETS_VERSION: i16 = 1;
 const OFFSET_FETCH_VERSION: i16 = 9;
 /// The member epoch of somebody who is no member.
 const NO_EPOCH: i32 = -1;
+/// Assigned partitions that are shown for one group, and members that are named for one partition.
+const ASSIGNED_MAX: usize = 100_000;
+const READERS_MAX: usize = 20;
+/// A larger assignment of a classic member is not read. This is enough for all that can be shown.
+const ASSIGNMENT_BYTES_MAX: usize = 1 << 20;
 
 /// A group as its coordinator sees it. What was not answered is `None`.
 #[derive(Debug, Default)]
@@ -88,13 +94,28 @@ impl Member {
 }
 
 impl Detail {
+    /// Leaves out the assigned partitions that do not exist. The leader of a classic group can assign whatever it likes.
+    pub(super) fn keep_existing(&mut self, image: &MetadataImage) {
+        let mut left = ASSIGNED_MAX;
+        for member in self.members.iter_mut().flatten() {
+            member.assigned.retain_mut(|(topic, partitions)| {
+                let count = image.topic_by_name(topic).map_or(0, |topic| topic.partitions.len());
+                partitions.retain(|index| usize::try_from(*index).is_ok_and(|index| index < count));
+                partitions.truncate(left.min(count));
+                left -= partitions.len();
+                !partitions.is_empty()
+            });
+        }
+    }
+
     /// Who reads which partition: of a share group it may be several.
     pub(super) fn readers(&self) -> BTreeMap<(Text, i32), Vec<&str>> {
         let mut readers: BTreeMap<(Text, i32), Vec<&str>> = BTreeMap::new();
         for member in self.members.iter().flatten() {
             for (topic, partitions) in &member.assigned {
                 for partition in partitions {
-                    readers.entry((topic.clone(), *partition)).or_default().push(&member.client_id);
+                    let known = readers.entry((topic.clone(), *partition)).or_default();
+                    known.extend((known.len() < READERS_MAX).then_some(&*member.client_id));
                 }
             }
         }
@@ -161,7 +182,8 @@ fn sources(topology: Option<streams_group_describe_response::Topology>) -> HashM
 
 /// A member of the older protocol; what is no consumer's assignment only its own clients can read.
 fn classic(member: describe_groups_response::Member, of_consumers: bool) -> Member {
-    let bytes = Some(&member.member_assignment).filter(|bytes| of_consumers && !bytes.is_empty());
+    let bytes =
+        Some(&member.member_assignment).filter(|bytes| of_consumers && bytes.len() <= ASSIGNMENT_BYTES_MAX);
     let assignment =
         bytes.and_then(|bytes| decode_consumer_protocol::<ConsumerProtocolAssignment>(bytes).ok());
     let topics = assignment.map(|assignment| assignment.assigned_partitions).unwrap_or_default();
@@ -349,5 +371,24 @@ impl Console {
             (group.group_id, offsets)
         })
         .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_test_images::{TOPIC, image};
+
+    use super::*;
+
+    #[test]
+    fn only_assigned_partitions_that_exist_become_rows() {
+        let member = |_| Member {
+            assigned: ["no such topic", TOPIC].map(|topic| (topic.into(), (-5..10_000).collect())).into(),
+            ..classic(describe_groups_response::Member::default(), true)
+        };
+        let mut detail = Detail { members: Some((0..50).map(member).collect()), ..Detail::default() };
+        detail.keep_existing(&image(1, 1, 1, (0, 0), &[1]));
+        let readers = detail.readers().into_iter().map(|(key, readers)| (key, readers.len()));
+        assert_eq!(readers.collect::<Vec<_>>(), [((TOPIC.into(), 0), READERS_MAX)]);
     }
 }

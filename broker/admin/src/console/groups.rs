@@ -217,7 +217,8 @@ pub(super) async fn describe(
         ApiError::not_found(ErrorCode::GroupIdNotFound, format!("group \"{id}\" does not exist"))
     })?;
     let mut details = console.details(context, std::slice::from_ref(&listed)).await;
-    let detail = details.remove(&listed.id).unwrap_or_default();
+    let (mut detail, image) = (details.remove(&listed.id).unwrap_or_default(), context.image.current());
+    detail.keep_existing(&image);
     let readers = detail.readers();
     let seen = |topic: &Text| access.sees_topic(Operation::Describe, topic);
     let committed = detail.committed.as_ref();
@@ -226,13 +227,18 @@ pub(super) async fn describe(
         committed.into_iter().flat_map(BTreeMap::keys).chain(readers.keys()).collect();
     let ends = console.ends(context, partitions.iter().copied()).await;
     let (mut lag, mut committed_in) = (0, 0);
-    let mut offsets: Vec<Value> = Vec::new();
+    let mut rows = Vec::new();
     for key in partitions.into_iter().filter(|(topic, _)| seen(topic)) {
         let end = ends.get(key).copied();
         let committed = committed.and_then(|committed| committed.get(key));
         let behind = committed.and_then(|committed| committed.lag(end));
         lag += behind.unwrap_or(0);
         committed_in += usize::from(committed.is_some());
+        rows.push((key, committed, end, behind));
+    }
+    let (rows, page) = page.cut(rows);
+    let mut offsets: Vec<Value> = Vec::new();
+    for (key, committed, end, behind) in rows {
         offsets.push(json!({
             "topic": &*key.0,
             "partition": key.1,
@@ -243,8 +249,6 @@ pub(super) async fn describe(
             "member": readers.get(key).map(|members| members.join(", ")),
         }));
     }
-    let (offsets, page) = page.cut(offsets);
-    let image = context.image.current();
     let dead_letter_topic = Some(dead_letter_topic(&image, &id))
         .filter(|topic| listed.kind.eq_ignore_ascii_case("share") && !topic.is_empty())
         .filter(|topic| access.sees_topic(Operation::Describe, topic));
