@@ -310,3 +310,51 @@ async fn features_directories_and_unclean_elections_reach_the_image() {
     cluster.all_have("broker 1 leads u", |controller| leader(controller) == Some(BrokerId(1))).await;
     assert!(!beats.is_closed() && epoch > 0);
 }
+
+/// A broker whose heartbeats are not answered loses its lease, and then takes no records.
+#[tokio::test(flavor = "multi_thread")]
+async fn heartbeats_are_answered_while_a_command_takes_long() {
+    let cluster = Cluster::started(1).await;
+    let broker_epoch = cluster.register(5).await;
+    let items: Vec<String> = (0..7_000).map(|item| format!("{item:x}")).collect();
+    let change = proto::ConfigChange {
+        name: "streams.rack.aware.assignment.tags".to_owned(),
+        operation: proto::ConfigOperation::Append.into(),
+        value: Some(items.join(",")),
+    };
+    let alteration = |number| proto::ConfigAlteration {
+        resource_type: ottla_proto::metadata::ResourceType::Group.into(),
+        resource_name: format!("g{number}"),
+        changes: vec![change.clone()],
+    };
+    let resources = (0..250).map(alteration).collect();
+    let alter = proto::AlterConfigs { validate_only: true, replace_all: false, resources };
+    let command =
+        proto::Command { command: Some(proto::command::Command::AlterConfigs(alter)), ..Default::default() };
+
+    let (beats, receiver) = tokio::sync::mpsc::channel(1);
+    let mut client = cluster.client(1).await;
+    let session = client.session(tokio_stream::wrappers::ReceiverStream::new(receiver));
+    let mut replies = session.await.unwrap().into_inner();
+    let began = Instant::now();
+    let (mut answered_at, mut longest_gap) = (began, Duration::ZERO);
+    let mut submitted = std::pin::pin!(cluster.submit(&command));
+    loop {
+        let beat = async {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+            beats
+                .send(proto::BrokerHeartbeat { broker_id: 5, broker_epoch, ..Default::default() })
+                .await
+                .unwrap();
+            replies.message().await.unwrap().unwrap()
+        };
+        let reply = tokio::select! {
+            reply = beat => Some(reply),
+            _ = &mut submitted => None,
+        };
+        longest_gap = longest_gap.max(std::mem::replace(&mut answered_at, Instant::now()).elapsed());
+        let Some(reply) = reply else { break };
+        assert_eq!(reply.failure, None);
+    }
+    assert!(longest_gap < began.elapsed() / 2, "{longest_gap:?} of {:?}", began.elapsed());
+}

@@ -31,7 +31,7 @@ const RECORDS_MAX: usize = 10_000;
 const BYTES_MAX: usize = 1 << 20;
 /// Bytes of the records of one command: more would keep all that comes behind them from the other controllers for long.
 const COMMAND_BYTES_MAX: usize = 8 << 20;
-/// No command is decided after this time: heartbeats of brokers wait meanwhile.
+/// No command is decided after this time: elections, and the answers to the earlier commands, wait meanwhile.
 const DECIDING_MAX: Duration = Duration::from_millis(50);
 /// Bytes of an answer that is kept in the log: a longer one is remembered by this leader only.
 const KEPT_REPLY_BYTES_MAX: usize = 16 << 10;
@@ -385,6 +385,13 @@ impl Batch {
         };
         drop(reply.send(answer));
         false
+    }
+
+    /// The leadership has ended, so nothing is written.
+    pub(super) fn fail(self, failure: &proto::Failure) {
+        for waiting in self.waiting {
+            waiting.fail(failure.clone());
+        }
     }
 
     /// Sends the entry on its way. Without records the answers rest on what is committed already and go out at once.

@@ -2,13 +2,14 @@
 //!
 //! One task does all of this. It decides from the applied image and puts the decisions into one entry. It continues when that
 //! entry is applied, so a decision never depends on something that is not committed. Commands that arrive in the meantime share
-//! the next entry.
+//! the next entry. The decisions themselves are computed on another thread (`round.rs`).
 
 mod announce;
 mod batch;
 mod chore;
 mod probe;
 mod remembered;
+mod round;
 mod suspension;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -32,11 +33,12 @@ use crate::leadership::{Leader, Leadership};
 use crate::state_machine::StateMachine;
 use crate::types::Raft;
 pub(crate) use announce::Decided;
-use batch::{InFlight, Outcome};
+use batch::{Batch, InFlight, Outcome};
 #[cfg(test)]
 pub(crate) use batch::{NotWritten, write};
 pub(crate) use chore::Chore;
 use remembered::Remembered;
+use round::{Backlog, Round};
 use suspension::Suspension;
 
 /// Commands that may wait; who comes then waits at the door.
@@ -118,7 +120,7 @@ pub(crate) struct LeaderTask {
     raft: Raft,
     machine: StateMachine,
     leadership: Leadership,
-    options: LeaderOptions,
+    options: Arc<LeaderOptions>,
     own: i32,
     started: Instant,
     reign: Option<Reign>,
@@ -126,6 +128,7 @@ pub(crate) struct LeaderTask {
     chores: VecDeque<Chore>,
     /// An entry was refused: the next one waits for the next tick.
     is_held_up: bool,
+    round: Option<Round>,
     in_flight: Option<InFlight>,
     remembered: Remembered,
     own_lives: mpsc::Sender<Life>,
@@ -157,12 +160,13 @@ impl LeaderTask {
             machine,
             leadership,
             own: options.identity.raft_id().node_id,
-            options,
+            options: Arc::new(options),
             started: Instant::now(),
             reign: None,
             asks: VecDeque::new(),
             chores: VecDeque::new(),
             is_held_up: false,
+            round: None,
             in_flight: None,
             remembered: Remembered::default(),
             own_lives: lives_in.clone(),
@@ -183,12 +187,13 @@ impl LeaderTask {
         let mut leaders = self.leadership.watch();
         loop {
             self.follow_leadership().await;
-            self.propose();
-            let has_room = self.asks.len() < COMMANDS_MAX;
+            self.begin_round();
+            let has_room = self.asks.len() + self.round.as_ref().map_or(0, |round| round.asks) < COMMANDS_MAX;
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
                 outcome = batch::finished(&mut self.in_flight) => self.settle(outcome),
+                (round, batch, backlog) = round::ended(&mut self.round) => self.propose(&round, batch, backlog),
                 Some(life) = lives.recv() => self.live(life),
                 Some(ask) = asks.recv(), if has_room => self.admit(ask),
                 changed = leaders.changed() => if changed.is_err() { return },
@@ -272,22 +277,38 @@ impl LeaderTask {
         }
     }
 
-    fn propose(&mut self) {
+    fn begin_round(&mut self) {
         let Some(reign) = &self.reign else { return };
-        if self.is_held_up || self.in_flight.is_some() || (self.asks.is_empty() && self.chores.is_empty()) {
+        let is_busy = self.is_held_up || self.round.is_some() || self.in_flight.is_some();
+        if is_busy || (self.asks.is_empty() && self.chores.is_empty()) {
             return;
         }
-        let now_ms = self.now_ms();
-        let is_held = |id| reign.leases.is_held(now_ms, id);
-        let batch = batch::Batch::decide(
-            self.machine.image(),
-            &self.options,
-            &mut self.chores,
-            &mut self.asks,
-            &self.remembered,
-            is_held,
-        );
-        self.in_flight = batch.propose(&self.raft, reign.term, self.machine.has_refused());
+        let (now_ms, image) = (self.now_ms(), self.machine.image());
+        let held =
+            image.brokers().map(|broker| broker.id).filter(|id| reign.leases.is_held(now_ms, *id)).collect();
+        let backlog = Backlog {
+            chores: std::mem::take(&mut self.chores),
+            asks: std::mem::take(&mut self.asks),
+            remembered: std::mem::take(&mut self.remembered),
+        };
+        self.round = Some(Round {
+            term: reign.term,
+            follows_refused: self.machine.has_refused(),
+            asks: backlog.asks.len(),
+            thread: round::decide(image, Arc::clone(&self.options), backlog, held),
+        });
+    }
+
+    /// A round has ended. What it has left comes before what has arrived meanwhile.
+    fn propose(&mut self, round: &Round, batch: Batch, mut left: Backlog) {
+        if self.reign.as_ref().is_none_or(|reign| reign.term != round.term) {
+            batch.fail(&not_controller(self.leadership.leader()));
+            return left.asks.into_iter().for_each(|ask| self.refuse(ask));
+        }
+        left.chores.append(&mut self.chores);
+        left.asks.append(&mut self.asks);
+        (self.chores, self.asks, self.remembered) = (left.chores, left.asks, left.remembered);
+        self.in_flight = batch.propose(&self.raft, round.term, round.follows_refused);
     }
 
     /// An entry is applied, or is known not to be led by us any more.
