@@ -211,12 +211,16 @@ impl MetadataImage {
             ApplyError::Invariant(index, format!("partition {} of topic {id}: {problem}", record.partition))
         })?;
         let count = topic.partitions.len();
-        match topic.partitions.get_mut(at) {
-            Some(place) => *place = partition,
+        let old = match topic.partitions.get_mut(at) {
+            Some(place) => Some(std::mem::replace(place, Arc::clone(&partition))),
             // Partitions come in the order of their numbers.
-            None if at == count => topic.partitions.push(partition),
+            None if at == count => {
+                topic.partitions.push(Arc::clone(&partition));
+                None
+            }
             None => return Err(missing("the partitions before it are missing")),
-        }
+        };
+        self.count_replicas(old.as_ref().map_or(&[], |old| &old.replicas), &partition.replicas);
         delta.topics.insert(id);
         Ok(())
     }

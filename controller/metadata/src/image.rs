@@ -328,6 +328,8 @@ pub struct MetadataImage {
     pub(crate) controllers: Arc<BTreeMap<i32, ControllerRegistration>>,
     topics: Vec<TopicShard>,
     names: Vec<NameShard>,
+    /// Follows from `topics`; never 0.
+    replica_counts: Arc<BTreeMap<BrokerId, usize>>,
     pub(crate) configs: Configs,
     pub(crate) next_producer_id: i64,
     pub(crate) quotas: Arc<ClientQuotas>,
@@ -348,6 +350,7 @@ impl Default for MetadataImage {
             brokers: Arc::default(),
             controllers: Arc::default(),
             topics: vec![Arc::default(); SHARDS],
+            replica_counts: Arc::default(),
             names: vec![Arc::default(); SHARDS],
             configs: Configs::default(),
             next_producer_id: 0,
@@ -487,6 +490,11 @@ impl MetadataImage {
         self.topics.iter().map(|shard| shard.len()).sum()
     }
 
+    /// How many replicas are assigned to a broker.
+    pub fn replica_count(&self, broker: BrokerId) -> usize {
+        self.replica_counts.get(&broker).copied().unwrap_or(0)
+    }
+
     /// A topic by its id.
     pub fn topic_by_id(&self, id: TopicId) -> Option<&TopicImage> {
         self.topics[topic_shard(id)].get(&id).map(|topic| &**topic)
@@ -530,7 +538,27 @@ impl MetadataImage {
     pub(crate) fn remove_topic(&mut self, id: TopicId) -> Option<Arc<TopicImage>> {
         let topic = Arc::make_mut(&mut self.topics[topic_shard(id)]).remove(&id)?;
         Arc::make_mut(&mut self.names[name_shard(&topic.name)]).remove(&topic.name);
+        for partition in &topic.partitions {
+            self.count_replicas(&partition.replicas, &[]);
+        }
         Some(topic)
+    }
+
+    /// A partition that had the replicas `old` now has `new`.
+    pub(crate) fn count_replicas(&mut self, old: &[BrokerId], new: &[BrokerId]) {
+        if old == new {
+            return;
+        }
+        let counts = Arc::make_mut(&mut self.replica_counts);
+        for broker in new {
+            *counts.entry(*broker).or_default() += 1;
+        }
+        for broker in old {
+            match counts.get_mut(broker) {
+                Some(count) if *count > 1 => *count -= 1,
+                _ => drop(counts.remove(broker)),
+            }
+        }
     }
 }
 

@@ -27,8 +27,10 @@ const SETTINGS_OF_PARTITION_BYTES: usize = 128;
 pub const SETTINGS_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The same for all topics together: enough for 350,000 topics with three settings each.
 pub(super) const SETTINGS_OF_TOPICS_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// Resources in one request. The controller answers nobody else while it checks them.
+/// Resources in one request. Other commands wait while the controller checks them.
 pub(super) const RESOURCES_MAX: usize = 10_000;
+/// Bytes of the values that one request makes it check: as many as one command can write. A few bytes can add an item to a long list.
+const CHECKED_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 pub(super) fn decide(
     situation: Situation<'_>,
@@ -86,6 +88,8 @@ pub(super) struct Used {
     pub(super) added_bytes: BTreeMap<ResourceType, usize>,
     /// Names that no property has.
     pub(super) unknown_names: usize,
+    /// See [`CHECKED_BYTES_MAX`].
+    checked_bytes: usize,
 }
 
 impl Used {
@@ -337,6 +341,15 @@ impl Target<'_> {
         let given = change.value.as_deref().ok_or_else(|| {
             Refusal::new(ErrorCode::InvalidRequest, format!("'{}' has no value", change.name))
         })?;
+        let is_relative = matches!(operation, Append | Subtract);
+        let old_bytes = values.get(&change.name).filter(|_| is_relative).map_or(0, String::len);
+        used.checked_bytes += old_bytes + given.len();
+        if used.checked_bytes > CHECKED_BYTES_MAX {
+            return Err(Refusal::new(
+                ErrorCode::PolicyViolation,
+                "the request changes too much at once: split it",
+            ));
+        }
         let joined;
         let value = match operation {
             Append | Subtract if definition.config_type != ConfigType::List => {

@@ -5,7 +5,9 @@ use ottla_proto::metadata::MetadataRecord;
 use ottla_proto::metadata::metadata_record::Record;
 use ottla_wire::error_code::ErrorCode;
 
-use super::create_topics::{PARTITIONS_MAX, check_assignments, new_partition, placement_refusal};
+use super::create_topics::{
+    NewReplicas, PARTITIONS_MAX, check_assignments, new_partition, placement_refusal,
+};
 use super::{Decision, Refusal, Situation, record, repeated};
 use crate::image::{LeaderEpoch, PartitionImage};
 use crate::internal_topics::is_internal;
@@ -16,7 +18,7 @@ pub(super) fn decide(
     situation: Situation<'_>,
     command: &proto::CreatePartitions,
 ) -> Decision<proto::CreatePartitionsReply> {
-    let (mut records, mut left) = (Vec::new(), PARTITIONS_MAX);
+    let (mut records, mut left, mut new_replicas) = (Vec::new(), PARTITIONS_MAX, NewReplicas::default());
     let repeated = repeated(command.topics.iter().map(|topic| topic.name.as_str()));
     let mut topics: Vec<_> = command
         .topics
@@ -28,7 +30,7 @@ pub(super) fn decide(
                     "the topic appears in the request more than once",
                 ))
             } else {
-                grow(situation, topic, left)
+                grow(situation, topic, left, &mut new_replicas)
             };
             match outcome {
                 Ok(new) => {
@@ -68,6 +70,7 @@ fn grow(
     situation: Situation<'_>,
     asked: &proto::NewPartitions,
     left: usize,
+    new_replicas: &mut NewReplicas,
 ) -> Result<Vec<MetadataRecord>, Refusal> {
     let topic = situation.image.topic_by_name(&asked.name).ok_or_else(|| {
         Refusal::new(ErrorCode::UnknownTopicOrPartition, format!("topic '{}' does not exist", asked.name))
@@ -127,6 +130,7 @@ fn grow(
         }
         replicas
     };
+    new_replicas.add(situation, &replicas)?;
     let is_read_only =
         topic.partitions.first().is_some_and(|first| first.leader_epoch.0 >= READ_ONLY_LEADER_EPOCH);
     let leader_epoch = LeaderEpoch(if is_read_only { READ_ONLY_LEADER_EPOCH } else { 0 });

@@ -16,6 +16,7 @@ use super::{Decision, Refusal, Situation, record, repeated};
 use crate::config::{self, ConfigKind};
 use crate::election::may_lead;
 use crate::image::{BrokerId, LeaderEpoch, MetadataImage, PartitionImage, TopicId};
+use crate::internal_topics::is_internal;
 use crate::placement::{PlacementError, place, takes_nothing};
 use crate::{tier, topic_name};
 
@@ -92,6 +93,37 @@ pub(super) fn restore(
     Decision { records, reply: proto::CreateTopicsReply { topics } }
 }
 
+/// The replicas that one request has given to each broker so far.
+#[derive(Default)]
+pub(super) struct NewReplicas(BTreeMap<BrokerId, usize>);
+
+impl NewReplicas {
+    /// Counts those of new partitions, unless a broker would have too many. Each costs memory and files, even if it stays empty.
+    pub(super) fn add(
+        &mut self,
+        situation: Situation<'_>,
+        partitions: &[Vec<BrokerId>],
+    ) -> Result<(), Refusal> {
+        const LIMIT: &str = "ottla.broker.replicas.max";
+        let count_max = usize::try_from(config::get_i64(situation.properties, LIMIT)).unwrap_or(0);
+        let mut added = BTreeMap::new();
+        for broker in partitions.iter().flatten() {
+            let count = added.entry(*broker).or_insert_with(|| self.0.get(broker).copied().unwrap_or(0));
+            *count += 1;
+            if situation.image.replica_count(*broker) + *count > count_max {
+                return Err(Refusal::new(
+                    ErrorCode::PolicyViolation,
+                    format!(
+                        "broker {broker} would have more than {count_max} replicas: delete topics, add brokers, or raise {LIMIT} on the controllers"
+                    ),
+                ));
+            }
+        }
+        self.0.extend(added);
+        Ok(())
+    }
+}
+
 struct Creation<'a> {
     situation: Situation<'a>,
     records: Vec<MetadataRecord>,
@@ -101,6 +133,7 @@ struct Creation<'a> {
     all_names: OnceCell<HashMap<String, String>>,
     partitions: usize,
     used: Used,
+    new_replicas: NewReplicas,
     seed: u64,
 }
 
@@ -113,6 +146,7 @@ impl<'a> Creation<'a> {
             all_names: OnceCell::new(),
             partitions: 0,
             used: Used::default(),
+            new_replicas: NewReplicas::default(),
             seed: situation.seed,
         }
     }
@@ -130,6 +164,10 @@ impl<'a> Creation<'a> {
         let replicas = self.replicas(topic)?;
         let resource = (records::ResourceType::Topic, topic.name.as_str(), replicas.len());
         self.used.take(image, resource, &BTreeMap::new(), &configs)?;
+        // Groups and transactions must work, however many topics somebody has created.
+        if !is_internal(&topic.name) {
+            self.new_replicas.add(self.situation, &replicas)?;
+        }
         let replication_factor = replicas.first().map_or(0, Vec::len);
         self.seed = self.seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         let (topic_id, leader_epoch) =
@@ -220,7 +258,7 @@ impl<'a> Creation<'a> {
         })
     }
 
-    /// Counts new partitions before work is done for them: the controller answers nobody else meanwhile.
+    /// Counts new partitions before work is done for them: other commands wait meanwhile.
     fn take_room(&mut self, partitions: usize) -> Result<(), Refusal> {
         self.partitions = self.partitions.saturating_add(partitions);
         if self.partitions <= PARTITIONS_MAX {

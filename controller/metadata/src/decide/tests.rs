@@ -309,6 +309,36 @@ fn internal_topics_do_not_grow() {
     }
 }
 
+#[test]
+fn a_broker_gets_a_limited_number_of_replicas() {
+    let limit = properties(&[("ottla.broker.replicas.max", "10")]);
+    let codes = |image: &MetadataImage, command| {
+        let topics = match decide_with(image, &limit, command).unwrap().reply {
+            Reply::CreateTopics(reply) => reply.topics,
+            Reply::CreatePartitions(reply) => reply.topics,
+            other => panic!("{other:?}"),
+        };
+        topics.iter().map(|topic| code(topic.error_code)).collect::<Vec<_>>()
+    };
+    let create = |topics| Command::CreateTopics(proto::CreateTopics { validate_only: false, topics });
+    let grow = |count| {
+        let topics = vec![proto::NewPartitions { name: "t".to_owned(), count, ..Default::default() }];
+        Command::CreatePartitions(proto::CreatePartitions { validate_only: false, topics })
+    };
+    let (fits, refused) = (ErrorCode::None, ErrorCode::PolicyViolation);
+    let image = created(&three(), topic("t", 6, 3));
+    let topics =
+        vec![topic("a", 3, 3), topic("b", 2, 3), topic("c", 1, 3), topic("__consumer_offsets", 50, 3)];
+    assert_eq!(codes(&image, create(topics)), [fits, refused, fits, fits]);
+    assert_eq!([10, 11].map(|count| codes(&image, grow(count))[0]), [fits, refused]);
+
+    let topic_id = Bytes::copy_from_slice(image.topic_by_name("t").unwrap().id.0.as_bytes());
+    let removal = record(Record::RemoveTopic(ottla_proto::metadata::RemoveTopicRecord { topic_id }));
+    let counts =
+        |image: &MetadataImage| image.brokers().map(|one| image.replica_count(one.id)).collect::<Vec<_>>();
+    assert_eq!([counts(&image), counts(&next(&image, &[removal]))], [[6; 3], [0; 3]]);
+}
+
 /// What one request adds becomes one entry of the log: all of it or nothing.
 #[test]
 fn a_request_adds_a_bounded_number_of_partitions() {
@@ -581,6 +611,33 @@ fn a_topic_has_as_many_settings_as_its_partitions_need() {
     let mut take = || used.take(&three(), (ResourceType::Topic, "t", 1), &BTreeMap::new(), &one);
     assert_eq!(take(), Ok(()));
     assert_eq!(take().unwrap_err().code, ErrorCode::PolicyViolation);
+}
+
+#[test]
+fn short_changes_of_long_lists_count_with_the_length_of_the_lists() {
+    const TAGS: &str = "streams.rack.aware.assignment.tags";
+    let long = ConfigRecord {
+        resource_type: ResourceType::Group.into(),
+        name: TAGS.to_owned(),
+        value: Some("t".repeat(900_000)),
+        ..Default::default()
+    };
+    let groups = || (0..11).map(|number| format!("g{number}"));
+    let records =
+        groups().map(|resource_name| record(Record::Config(ConfigRecord { resource_name, ..long.clone() })));
+    let image = next(&three(), &records.collect::<Vec<_>>());
+    let operation = proto::ConfigOperation::Append.into();
+    let changes = vec![proto::ConfigChange { name: TAGS.to_owned(), operation, value: Some("u".to_owned()) }];
+    let alteration = |resource_name| proto::ConfigAlteration {
+        resource_type: long.resource_type,
+        resource_name,
+        changes: changes.clone(),
+    };
+    let resources = groups().map(alteration).collect();
+    let command = proto::AlterConfigs { validate_only: true, replace_all: false, resources };
+    let (Reply::AlterConfigs(reply), _) = run(&image, Command::AlterConfigs(command)) else { panic!() };
+    let unchecked: Vec<_> = reply.resources.iter().map(|one| one.message.ends_with("split it")).collect();
+    assert_eq!(unchecked, [[false; 9].as_slice(), &[true; 2]].concat());
 }
 
 /// To find the name that was meant takes long, and one request has room for very many mistakes.
