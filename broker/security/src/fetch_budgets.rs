@@ -1,4 +1,4 @@
-//! Limits the files that responses keep open, the partitions that fetches wait for, and the bytes of all requests that wait.
+//! Limits the files that responses keep open, and the partitions that fetches wait for.
 //!
 //! A response to a fetch refers to its records as ranges of log files, and each file stays open until the client has read its range. Without
 //! a limit, a client that asks for many partitions and reads slowly could use up the process's files, and appends would fail.
@@ -25,19 +25,13 @@ const FILES_MIN: usize = 32;
 const AWAITED_PARTITIONS_MAX: usize = 500_000;
 /// A fetch itself counts as so many.
 const PARTITIONS_OF_FETCH: usize = 8;
-/// Whatever the others do, a client can have one waiting fetch of this size.
+/// Beyond that, and up to twice as many, each client can have one waiting fetch of this size.
 const AWAITED_PARTITIONS_MIN: usize = 1_000;
-
-/// Bytes of all waiting requests, and of the small responses that are queued behind them.
-const PARKED_BYTES_MAX: usize = 128 << 20;
-/// Whatever the others do, a client can have one waiting request of this size.
-const PARKED_BYTES_MIN: usize = 256 << 10;
 
 /// A waiting fetch looks at so many partitions with too few bytes before it begins to pause.
 const PROMPT_LOOKS_MAX: usize = 64;
 
 static AWAITED: LazyLock<Budget> = LazyLock::new(|| Budget::new(AWAITED_PARTITIONS_MAX));
-static PARKED: LazyLock<Budget> = LazyLock::new(|| Budget::new(PARKED_BYTES_MAX));
 static FILES: LazyLock<Budget> = LazyLock::new(|| {
     let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     Budget::new(usize::try_from(limit / SHARE_OF_LIMIT).unwrap_or(usize::MAX).max(FILES_MIN))
@@ -56,7 +50,7 @@ struct Budget {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Reader(Option<u64>);
 
-/// Files, partitions or bytes that count until this is dropped.
+/// Files or partitions that count until this is dropped.
 #[derive(Debug)]
 pub struct Held {
     budget: &'static Budget,
@@ -85,12 +79,13 @@ impl Budget {
         Some(Held { budget: self, reader, count })
     }
 
-    /// Holds all of `count` or nothing. A client that holds nothing yet gets up to `count_min` in any case.
+    /// Holds all of `count` or nothing. A client that holds nothing yet gets up to `count_min` until twice the limit is reached.
     fn try_hold(&'static self, reader: u64, count: usize, count_min: usize) -> Option<Held> {
         let mut by_reader = self.by_reader.lock();
         let own = by_reader.get(&reader).copied().unwrap_or(0);
-        let fits = own + count <= self.max / 2 && self.open.load(Ordering::Relaxed) + count <= self.max;
-        if !fits && (own > 0 || count > count_min) {
+        let all = self.open.load(Ordering::Relaxed) + count;
+        let fits = own + count <= self.max / 2 && all <= self.max;
+        if !fits && (own > 0 || count > count_min || all > 2 * self.max) {
             return None;
         }
         by_reader.insert(reader, own + count);
@@ -113,11 +108,6 @@ impl Reader {
     /// Counts the files of a response.
     pub fn hold(self, count: usize) -> Option<Held> {
         FILES.hold(self, count)
-    }
-
-    /// Counts bytes that stay in memory for as long as a request waits. `None`: this client has too many, or all clients together.
-    pub fn park(self, bytes: usize) -> Option<Held> {
-        PARKED.try_hold(self.0?, bytes, PARKED_BYTES_MIN)
     }
 
     /// Counts a fetch that is about to wait. `None`: too many wait already, so answer it now.
@@ -166,12 +156,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fetches_wait_only_within_the_share_of_their_client_but_a_newcomer_always_can() {
+    fn fetches_wait_only_within_the_share_of_their_client_but_a_newcomer_can() {
         let budget: &'static Budget = Box::leak(Box::new(Budget::new(100)));
         let hold = |reader, count| budget.try_hold(reader, count, 10);
         let held = [hold(1, 30), hold(1, 21), hold(1, 20), hold(2, 50), hold(3, 11), hold(3, 10), hold(3, 1)];
         assert_eq!(held.each_ref().map(Option::is_some), [true, false, true, true, false, true, false]);
-        drop(held);
+        let newcomers: Vec<_> = (4..100).filter_map(|reader| hold(reader, 10)).collect();
+        assert_eq!(newcomers.len(), 9, "one user can have many addresses");
+        drop((held, newcomers));
         assert!(hold(3, 50).is_some() && budget.by_reader.lock().is_empty());
     }
 

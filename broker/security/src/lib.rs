@@ -38,6 +38,7 @@ pub mod failures;
 pub mod fetch_budgets;
 pub mod grpc;
 pub mod handshakes;
+pub mod holdings;
 pub mod http;
 pub mod lasting;
 mod listener;

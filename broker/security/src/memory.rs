@@ -7,6 +7,7 @@ use std::time::Duration;
 use ottla_link::Counter;
 use parking_lot::Mutex;
 
+use super::holdings::Holdings;
 use super::recipient::Ledger;
 
 /// What is smaller is not counted.
@@ -32,6 +33,10 @@ pub struct Memory {
     /// The part of `held` that requests use.
     request_bytes: AtomicUsize,
     pub(super) ledger: Mutex<Ledger>,
+    /// Read buffers that are too small for a [`Charge`]. They can use as much again as `max`.
+    pub(super) buffers: Holdings,
+    /// Requests that wait for their answers. They can use half as much, because they take more when they are decoded.
+    pub(super) waiting: Holdings,
     stalled_ms_max: AtomicU64,
     /// Connections that were closed because they held some and went on with nothing.
     pub stalled: Counter,
@@ -44,6 +49,8 @@ impl Default for Memory {
             held: AtomicUsize::new(0),
             request_bytes: AtomicUsize::new(0),
             ledger: Mutex::default(),
+            buffers: Holdings::default(),
+            waiting: Holdings::default(),
             stalled_ms_max: AtomicU64::new(STALLED_MS_MAX),
             stalled: Counter::default(),
         }
@@ -119,7 +126,7 @@ impl Memory {
 
     /// Bytes held now.
     pub fn held(&self) -> usize {
-        self.held.load(Ordering::Relaxed)
+        self.held.load(Ordering::Relaxed) + self.buffers.bytes() + self.waiting.bytes()
     }
 }
 

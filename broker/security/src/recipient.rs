@@ -12,6 +12,7 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 use super::entrance::network;
+use super::holdings::{Holding, Holdings};
 use super::memory::{COUNTED_BYTES_MIN, Charge};
 use super::{Memory, Principal};
 
@@ -54,6 +55,22 @@ impl Recipient {
     pub fn must_wait(&self, api: i16) -> bool {
         self.memory.is_full()
             && self.memory.ledger.lock().counts.contains_key(&(Arc::clone(&self.client), api))
+    }
+
+    /// Counts the buffer into which a request arrives.
+    pub fn hold_buffer(&self, bytes: usize) -> Holding {
+        self.hold(&self.memory.buffers, bytes, self.memory.max())
+    }
+
+    /// Counts bytes that stay in memory until an answer is there. A client can make that take weeks, on thousands of connections.
+    pub fn hold_waiting(&self, bytes: usize) -> Holding {
+        self.hold(&self.memory.waiting, bytes, self.memory.max() / 2)
+    }
+
+    fn hold(&self, holdings: &'static Holdings, bytes: usize, bytes_max: usize) -> Holding {
+        let (holding, closed) = holdings.take(&self.client, &self.close, bytes, bytes_max);
+        self.memory.stalled.add(closed);
+        holding
     }
 
     /// Counts an answer until the charge is dropped; `None`: it is too small to count.

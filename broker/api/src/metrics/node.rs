@@ -125,7 +125,7 @@ fn connections(encoder: &mut DescriptorEncoder<'_>, context: &BrokerContext) -> 
     gauge(
         encoder,
         "network_memory_bytes",
-        "Memory used by large incoming requests and by responses that clients have not read yet",
+        "Memory used by large requests that are arriving or waiting, and by responses that clients have not read yet",
         whole(memory.held()),
     )?;
     counter(

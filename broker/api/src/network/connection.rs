@@ -14,7 +14,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use ottla_link::control_runtime::aside;
 use ottla_security::entrance::Guest;
-use ottla_security::fetch_budgets::{Held, Reader};
+use ottla_security::holdings::Holding;
 use ottla_security::memory::{Memory, STALL_BYTES, STALL_LOOK};
 use ottla_security::principal_mapping::CertifiedClient;
 use ottla_security::recipient::Recipient;
@@ -98,8 +98,6 @@ pub(crate) enum Ending {
     Silent,
     #[error("the connection holds memory but makes no progress (ottla.connections.stalled.max.ms)")]
     Stalled,
-    #[error("too many bytes of this client's requests, or of all clients', are waiting for their answers")]
-    TooMuchWaits,
     #[error("the node is stopping, or closed the connection to make room for another client")]
     Stopping,
     #[error("{0}")]
@@ -135,13 +133,14 @@ pub(crate) async fn serve(
     let certificate_ends_at_ms = certified.as_ref().map(|certified| certified.ends_at_ms);
     client.principal = Arc::new(certified.map_or_else(Principal::anonymous, |certified| certified.principal));
     let authentication = Authentication::new(&context.security, peer.ip(), certificate_ends_at_ms);
+    let recipient = Arc::new(Recipient::new(context.memory, &client.principal, peer.ip(), stopping.clone()));
     let reader = match authentication.frame_bytes_max() {
         Some(frame_bytes_max) => FrameReader::of_stranger(frame_bytes_max),
-        None => FrameReader::new(context.frame_bytes_max, context.memory),
+        None => FrameReader::new(context.frame_bytes_max, context.memory, Arc::clone(&recipient)),
     };
     let mut connection = Connection {
         reader,
-        recipient: Arc::new(Recipient::new(context.memory, &client.principal, peer.ip(), stopping.clone())),
+        recipient,
         address: peer.ip(),
         guest,
         has_asked: false,
@@ -412,7 +411,11 @@ impl Connection {
                     Arc::new(Recipient::new(self.context.memory, &principal, self.address, close));
                 self.pace = Pace::of(&principal, self.address);
                 self.client.principal = Arc::new(principal);
-                self.reader.trust(self.context.frame_bytes_max, self.context.memory);
+                self.reader.trust(
+                    self.context.frame_bytes_max,
+                    self.context.memory,
+                    Arc::clone(&self.recipient),
+                );
                 Answer::Ready(response)
             }
             Admitted::Refused { response, reason, delay } => {
@@ -500,12 +503,12 @@ impl Connection {
                 let mut arrived = Arrived::new(response, asked, &self.recipient);
                 if arrived.charge.is_none() && arrived.response.files.is_empty() {
                     arrived.waited_bytes = arrived.response.segments.length();
-                    arrived.parked = self.park(arrived.waited_bytes)?;
+                    arrived.parked = self.park(arrived.waited_bytes);
                 }
                 self.waiting.push_back(InFlight::Here(Some(arrived)));
             }
             Answer::Waiting(future) | Answer::Exclusive(future) => {
-                let parked = self.park(asked.held_bytes)?;
+                let parked = self.park(asked.held_bytes);
                 self.waiting.push_back(InFlight::Later(future, asked, Arc::clone(&self.recipient), parked));
             }
             Answer::None => {}
@@ -514,14 +517,11 @@ impl Connection {
         Ok(())
     }
 
-    /// Counts bytes that stay in memory until an answer is there. A client can make that take weeks, on thousands of connections.
-    fn park(&mut self, bytes: usize) -> Result<Option<Held>, Ending> {
+    /// Counts bytes that stay in memory until an answer is there.
+    fn park(&mut self, bytes: usize) -> Option<Holding> {
         self.waiting_bytes += bytes;
-        if bytes == 0 || self.waiting_bytes <= PARKED_BYTES_FREE || self.client.is_broker {
-            return Ok(None);
-        }
-        let reader = Reader::client(&self.client.principal, &self.client.host);
-        reader.park(bytes).map(Some).ok_or(Ending::TooMuchWaits)
+        let counts = bytes > 0 && self.waiting_bytes > PARKED_BYTES_FREE && !self.client.is_broker;
+        counts.then(|| self.recipient.hold_waiting(bytes))
     }
 
     /// Dispatches all complete frames, as far as the limits allow; returns whether there was one.

@@ -4,10 +4,14 @@
 //! connection has no buffer.
 
 use std::io;
+use std::pin::pin;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
+use ottla_security::holdings::Holding;
 use ottla_security::memory::{Charge, Memory};
+use ottla_security::recipient::Recipient;
 use ottla_wire::api::ApiKey;
 
 use super::stream::ReadSide;
@@ -20,6 +24,10 @@ const READ_BYTES_TRUSTED: usize = 1024 * 1024;
 /// The same for a client that has not signed in: it says little before that.
 const STRANGER_BYTES_TRUSTED: usize = 8 * 1024;
 
+/// Every connection can have a buffer of this size. A larger one counts for its client.
+const BUFFER_BYTES_FREE: usize = 2 * READ_BYTES_MIN;
+/// A frame that fills less than this part of a large buffer does not keep the buffer.
+const SMALL_PART: usize = 8;
 /// A larger frame fills a good part of its buffer.
 const COPIED_BYTES_MAX: usize = 8 * 1024 * 1024;
 
@@ -42,40 +50,50 @@ pub(crate) enum FrameError {
 /// Bytes of one connection that have not been processed yet.
 pub(crate) struct FrameReader {
     buffer: BytesMut,
+    /// The size of its allocation, with the frames that have been cut off.
+    buffer_bytes: usize,
     frame_bytes_max: usize,
     /// See [`READ_BYTES_TRUSTED`].
     trusted_bytes: usize,
     /// Length of the last frame. The next one is probably as long, and then it arrives in one piece.
     last_frame_bytes: usize,
     memory: &'static Memory,
-    /// Of a buffer beyond what every connection may have.
+    /// Of a buffer that has more than twice the trusted size.
     charge: Option<Charge>,
+    /// `None`: the client has not signed in, so its trusted size is less than [`BUFFER_BYTES_FREE`].
+    recipient: Option<Arc<Recipient>>,
+    /// Of a buffer between [`BUFFER_BYTES_FREE`] and that size.
+    holding: Option<Holding>,
     /// Since when there is no memory for the rest of a frame.
     waits_since: Option<Instant>,
     received_bytes: u64,
 }
 
 impl FrameReader {
-    pub(crate) fn new(frame_bytes_max: usize, memory: &'static Memory) -> Self {
+    pub(crate) fn new(frame_bytes_max: usize, memory: &'static Memory, recipient: Arc<Recipient>) -> Self {
+        let mut reader = Self::of_stranger(frame_bytes_max);
+        reader.trust(frame_bytes_max, memory, recipient);
+        reader
+    }
+
+    /// Of a client that has to sign in: what it sends before that counts from a few bytes on, and apart from the memory of the others.
+    pub(crate) fn of_stranger(frame_bytes_max: usize) -> Self {
         Self {
             buffer: BytesMut::new(),
+            buffer_bytes: 0,
             frame_bytes_max,
-            trusted_bytes: READ_BYTES_TRUSTED,
+            trusted_bytes: STRANGER_BYTES_TRUSTED,
             last_frame_bytes: 0,
-            memory,
+            memory: Memory::of_strangers(),
             charge: None,
+            recipient: None,
+            holding: None,
             waits_since: None,
             received_bytes: 0,
         }
     }
 
-    /// Of a client that has to sign in: what it sends before that counts from a few bytes on, and apart from the memory of the others.
-    pub(crate) fn of_stranger(frame_bytes_max: usize) -> Self {
-        let reader = Self::new(frame_bytes_max, Memory::of_strangers());
-        Self { trusted_bytes: STRANGER_BYTES_TRUSTED, ..reader }
-    }
-
-    /// Whether it holds memory that is counted.
+    /// Whether it holds so much memory that its client must make progress.
     pub(crate) fn holds_memory(&self) -> bool {
         self.charge.is_some()
     }
@@ -86,25 +104,52 @@ impl FrameReader {
     }
 
     /// The client has signed in: it may send what others may.
-    pub(crate) fn trust(&mut self, frame_bytes_max: usize, memory: &'static Memory) {
-        (self.frame_bytes_max, self.memory) = (frame_bytes_max, memory);
+    pub(crate) fn trust(
+        &mut self,
+        frame_bytes_max: usize,
+        memory: &'static Memory,
+        recipient: Arc<Recipient>,
+    ) {
+        (self.frame_bytes_max, self.memory, self.recipient) = (frame_bytes_max, memory, Some(recipient));
         self.trusted_bytes = READ_BYTES_TRUSTED;
     }
 
     /// Waits for bytes and stores them; returns `false` when the client has closed the connection. Safe to cancel.
     pub(crate) async fn fill(&mut self, socket: &mut ReadSide<'_>) -> Result<bool, FrameError> {
         if self.buffer.is_empty() {
-            self.buffer = BytesMut::new();
-            self.charge = None;
+            self.release();
             socket.readable().await?;
         }
         if self.buffer.len() >= self.trusted_bytes {
             self.await_memory().await?;
         }
-        self.make_room();
-        let read = socket.read(&mut self.buffer).await?;
+        let read = std::future::poll_fn(|task| {
+            let is_new = self.make_room();
+            let read = pin!(socket.read(&mut self.buffer)).poll(task);
+            if self.buffer.is_empty() {
+                self.release();
+            } else if is_new {
+                self.count_buffer();
+            }
+            read
+        });
+        let read = read.await?;
         self.received_bytes += read as u64;
         Ok(read > 0)
+    }
+
+    fn release(&mut self) {
+        (self.buffer, self.buffer_bytes, self.charge, self.holding) = (BytesMut::new(), 0, None, None);
+    }
+
+    fn count_buffer(&mut self) {
+        // The old ones first: it is the same memory.
+        (self.charge, self.holding) = (None, None);
+        if self.buffer_bytes > 2 * self.trusted_bytes {
+            self.charge = self.memory.charge(self.buffer_bytes);
+        } else if self.buffer_bytes > BUFFER_BYTES_FREE {
+            self.holding = self.recipient.as_ref().map(|recipient| recipient.hold_buffer(self.buffer_bytes));
+        }
     }
 
     /// A frame beyond what every connection may hold grows only while there is memory; who waits for too long gives back what it has.
@@ -128,9 +173,10 @@ impl FrameReader {
         let mut frame = self.buffer.split_to(4 + length);
         let _ = frame.split_to(4);
         self.last_frame_bytes = length;
-        // A request that waits would keep the whole buffer, which can be far larger. Records are in the log before their request waits.
-        let is_copied =
-            length <= COPIED_BYTES_MAX && !frame.starts_with(&ApiKey::Produce.code().to_be_bytes());
+        // A request that waits would keep the whole buffer, which can be far larger. Records are usually in the log before their request waits.
+        let is_small_part = self.buffer_bytes > BUFFER_BYTES_FREE.max(SMALL_PART * length);
+        let is_produce = frame.starts_with(&ApiKey::Produce.code().to_be_bytes());
+        let is_copied = length <= COPIED_BYTES_MAX && (is_small_part || !is_produce);
         Ok(Some(if is_copied { Bytes::copy_from_slice(&frame) } else { frame.freeze() }))
     }
 
@@ -155,22 +201,19 @@ impl FrameReader {
     }
 
     /// Space for the next read: the length of the last frame, or the rest of a frame that is arriving, but never more
-    /// than the bytes that are already here or the trusted size, whichever is larger.
-    fn make_room(&mut self) {
+    /// than the bytes that are already here or the trusted size, whichever is larger. Returns whether the buffer is a new one.
+    fn make_room(&mut self) -> bool {
         let missing = match self.announced() {
             Ok(Some(length)) => (4 + length).saturating_sub(self.buffer.len()),
             _ => (4 + self.last_frame_bytes).min(self.trusted_bytes),
         };
         let wanted = missing.min(self.buffer.len().max(self.trusted_bytes)).max(1);
-        if self.buffer.capacity() - self.buffer.len() < wanted {
+        let is_too_small = self.buffer.capacity() - self.buffer.len() < wanted;
+        if is_too_small {
             self.buffer.reserve(wanted.max(READ_BYTES_MIN));
-            let capacity = self.buffer.capacity();
-            if capacity > 2 * self.trusted_bytes {
-                // The old one first: it is the same memory.
-                self.charge = None;
-                self.charge = self.memory.charge(capacity);
-            }
+            self.buffer_bytes = self.buffer.capacity();
         }
+        is_too_small
     }
 }
 
@@ -187,12 +230,18 @@ mod tests {
         (near, listener.accept().await.unwrap().0)
     }
 
+    fn reader(limit: usize, memory: &'static Memory) -> FrameReader {
+        let (user, close) =
+            (ottla_security::Principal::anonymous(), tokio_util::sync::CancellationToken::new());
+        FrameReader::new(limit, memory, Arc::new(Recipient::new(memory, &user, [127, 0, 0, 1].into(), close)))
+    }
+
     async fn frames(bytes: &[u8], limit: usize) -> Result<Vec<Bytes>, FrameError> {
         let (mut near, mut far) = pair().await;
         near.write_all(bytes).await.unwrap();
         drop(near);
         let mut far = ReadSide::Plain(far.split().0);
-        let mut reader = FrameReader::new(limit, Memory::of_process());
+        let mut reader = reader(limit, Memory::of_process());
         let mut out = Vec::new();
         loop {
             while let Some(frame) = reader.next()? {
@@ -227,7 +276,7 @@ mod tests {
         let (mut near, mut far) = pair().await;
         let mut far = ReadSide::Plain(far.split().0);
         let writer = tokio::spawn(async move { near.write_all(&bytes).await });
-        let mut reader = FrameReader::new(4_000_000, Memory::of_process());
+        let mut reader = reader(4_000_000, Memory::of_process());
         let frame = loop {
             if let Some(frame) = reader.next().unwrap() {
                 break frame;
@@ -267,11 +316,35 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_buffer_counts_while_a_request_arrives_and_an_idle_connection_has_none() {
+        const FRAME_BYTES: usize = 100_000;
+        let memory: &'static Memory = Box::leak(Box::default());
+        let (mut near, mut far) = pair().await;
+        let (mut far, mut reader) = (ReadSide::Plain(far.split().0), reader(FRAME_BYTES, memory));
+        let mut frame = u32::try_from(FRAME_BYTES).unwrap().to_be_bytes().to_vec();
+        frame.resize(4 + FRAME_BYTES, 0);
+        // The second one fills its buffer exactly, so the socket still seems to have bytes afterwards.
+        for _ in 0..2 {
+            for part in frame.chunks(60_000) {
+                let expected_bytes = reader.received_bytes() + part.len() as u64;
+                near.write_all(part).await.unwrap();
+                while reader.received_bytes() < expected_bytes {
+                    reader.fill(&mut far).await.unwrap();
+                }
+                assert!(memory.held() >= FRAME_BYTES);
+            }
+            assert!(reader.next().unwrap().is_some());
+            assert!(futures_util::FutureExt::now_or_never(reader.fill(&mut far)).is_none());
+            assert_eq!((memory.held(), reader.buffer.capacity()), (0, 0));
+        }
+    }
+
+    #[tokio::test]
     async fn a_huge_announced_length_reserves_little() {
         let (mut near, mut far) = pair().await;
         let mut far = ReadSide::Plain(far.split().0);
         near.write_all(&100_000_000i32.to_be_bytes()).await.unwrap();
-        let mut reader = FrameReader::new(100_000_000, Memory::of_process());
+        let mut reader = reader(100_000_000, Memory::of_process());
         reader.fill(&mut far).await.unwrap();
         assert_eq!(reader.next().unwrap(), None);
         reader.make_room();

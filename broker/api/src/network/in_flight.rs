@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use ottla_security::fetch_budgets::Held;
+use ottla_security::holdings::Holding;
 use ottla_security::recipient::{AnswerCharge, Recipient};
 use ottla_wire::api::ApiKey;
 
@@ -51,7 +51,7 @@ pub(super) struct Arrived {
     /// Bytes of the request, if it had to wait.
     pub(super) waited_bytes: usize,
     /// Counts it while it is queued behind another answer.
-    pub(super) parked: Option<Held>,
+    pub(super) parked: Option<Holding>,
 }
 
 impl Arrived {
@@ -67,7 +67,7 @@ impl Arrived {
 /// An answer that is there or comes later.
 pub(super) enum InFlight {
     Here(Option<Arrived>),
-    Later(Pin<Box<dyn Future<Output = Response> + Send>>, Asked, Arc<Recipient>, Option<Held>),
+    Later(Pin<Box<dyn Future<Output = Response> + Send>>, Asked, Arc<Recipient>, Option<Holding>),
 }
 
 impl Future for InFlight {

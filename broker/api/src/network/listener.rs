@@ -177,7 +177,7 @@ impl Listener {
                         tracing::info!(%listener, %peer, left_out, "ignoring a request that arrived after its client had given up");
                     }
                 }
-                Ending::Stalled | Ending::TooMuchWaits | Ending::Frame(FrameError::NoMemory(_)) => {
+                Ending::Stalled | Ending::Frame(FrameError::NoMemory(_)) => {
                     static STALLED: LogLimit = LogLimit::of_events();
                     if let Some(left_out) = STALLED.line(&()) {
                         tracing::warn!(%listener, %peer, left_out, reason = %ending, "connection closed by the node");

@@ -479,7 +479,9 @@ async fn waiting_requests_of_one_client_share_a_limit_whatever_connection_they_u
             std::future::pending().await
         }))
     });
-    let server = Server::start(SecurityProtocol::Plaintext, &properties(&[]), handler).await;
+    let memory: &'static Memory = Box::leak(Box::default());
+    memory.set_max(130 << 20);
+    let server = Server::with_memory(SecurityProtocol::Plaintext, &properties(&[]), handler, memory).await;
     let mut request = [&REQUEST_BYTES.to_be_bytes()[..], &[0, JOIN_GROUP]].concat();
     request.resize(4 + REQUEST_BYTES as usize, 0);
     let (mut streams, mut requests) = (Vec::new(), Vec::new());
@@ -493,7 +495,7 @@ async fn waiting_requests_of_one_client_share_a_limit_whatever_connection_they_u
     }
     let mut of_other_client = requests.pop().unwrap();
     let mut of_one_client: futures_util::stream::FuturesUnordered<_> = requests.into_iter().collect();
-    // 64 of them fit into 64 MiB.
+    // They share 65 MiB with the other client.
     while of_one_client.len() > 64 {
         tokio::time::timeout(PATIENCE, of_one_client.next()).await.unwrap();
     }
