@@ -6,6 +6,7 @@ mod audit;
 mod clients;
 mod configs;
 mod describe;
+mod items;
 mod partitions;
 #[cfg(test)]
 mod plane_tests;

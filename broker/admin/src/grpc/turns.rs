@@ -20,7 +20,7 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::PollSemaphore;
 use tonic::{Code, Status};
 
-use super::status;
+use super::{items, status};
 
 /// Calls that are carried out at the same time.
 const CALLS_MAX: usize = 32;
@@ -84,7 +84,14 @@ pub(super) async fn take(State(turns): State<Arc<Turns>>, request: Request, next
     };
     // Until here, the message counts as unfinished (`clients.rs`).
     drop(body);
-    let answering = Box::pin(next.run(Request::from_parts(head, Body::from(message))));
+    let answering = Box::pin(async move {
+        if items::count(&message) > items::ITEMS_MAX {
+            let text =
+                format!("a request can have at most {} items in its lists: split it", items::ITEMS_MAX);
+            return Status::out_of_range(text).into_http();
+        }
+        next.run(Request::from_parts(head, Body::from(message))).await
+    });
     Sharing { answering, cores: PollSemaphore::new(Arc::clone(&turns.cores)) }.await
 }
 
