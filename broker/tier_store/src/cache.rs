@@ -291,8 +291,10 @@ impl TierStore {
         }
         static UNREADABLE: LogLimit = LogLimit::of_troubles();
         if let Some(left_out) = UNREADABLE.line(&download.part.object) {
-            let (folder, object) = (download.folder, download.part.object);
-            tracing::error!(%folder, %object, %error, left_out, "cannot read records from tiered storage");
+            let (folder, object) =
+                (download.folder, crate::objects::place_of(&download.folder, &download.part).0);
+            let (first_offset, end_offset) = (download.part.first_offset, download.part.end_offset);
+            tracing::error!(%folder, %object, first_offset, end_offset, %error, left_out, "cannot read records from tiered storage");
         }
     }
 }

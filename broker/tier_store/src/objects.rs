@@ -61,7 +61,7 @@ pub(crate) fn path_of(folder: &Folder, name: &ObjectName) -> Path {
 }
 
 /// The object with a part, and the first byte of the part's records in it.
-fn place_of(folder: &Folder, part: &Part) -> (Path, u64) {
+pub(crate) fn place_of(folder: &Folder, part: &Part) -> (Path, u64) {
     match &part.shared {
         Some(place) => (crate::shared::path_of(&folder.topic(), &place.name), place.position),
         None => (path_of(folder, &part.object), 0),

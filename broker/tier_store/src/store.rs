@@ -154,7 +154,7 @@ impl TierStore {
         &self.options.url
     }
 
-    /// For how long all requests have failed.
+    /// For how long the current outage has lasted. All requests of one kind fail during an outage.
     pub fn down_for(&self) -> Option<Duration> {
         self.outage.lock().map(|outage| outage.began.elapsed())
     }

@@ -100,6 +100,13 @@ fn is_first_broker(manager: &ReplicaManager) -> bool {
     first.is_some_and(|broker| broker.id.0 == manager.shared().options.broker_id)
 }
 
+/// A topic's `ottla.tier.upload.interval.ms` on this broker; `None`: it uploads only closed segments.
+fn upload_interval(manager: &ReplicaManager, image: &MetadataImage, topic: &str) -> Option<Duration> {
+    let own = Some(manager.shared().options.broker_id);
+    let interval_ms = config::topic_value(image, &manager.properties, own, topic, config::UPLOAD_INTERVAL)?;
+    interval_ms.trim().parse().ok().map(Duration::from_millis)
+}
+
 /// Ticks every `remote.log.manager.task.interval.ms`, and once at the start.
 fn rounds(manager: &ReplicaManager) -> tokio::time::Interval {
     let period_ms = config::get_i64(&manager.properties, "remote.log.manager.task.interval.ms");

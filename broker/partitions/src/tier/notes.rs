@@ -7,14 +7,13 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_link::log_limit::LogLimit;
-use ottla_metadata::config::{self, UPLOAD_INTERVAL};
 use ottla_metadata::internal_topics::{CONSUMER_OFFSETS, SCHEMAS};
 use ottla_proto::tier::{GroupOffsets, ReplicaNote, ReplicaNotes, SchemaRecord, SchemaRecords};
 use ottla_tier::{FormatError, seal};
 use ottla_tier_store::{Note, StoreError, TierStore};
 use ottla_wire::records::{Batches, checksum};
 
-use super::{DEFAULT_INTERVAL, is_first_broker, on_disk, rounds};
+use super::{DEFAULT_INTERVAL, is_first_broker, on_disk, rounds, upload_interval};
 use crate::manager::ReplicaManager;
 use crate::partition::Partition;
 
@@ -104,15 +103,10 @@ fn own_notes(manager: &ReplicaManager) -> Vec<Note> {
 
 /// The shortest upload interval of the cluster: groups can read any topic.
 fn interval(manager: &ReplicaManager) -> Duration {
-    let (image, own) = (manager.image(), Some(manager.shared().options.broker_id));
+    let image = manager.image();
     // No topic has the empty name, so that one gets the broker's default.
     let names = ottla_metadata::tier::tiered_topics(&image).map(|(topic, _)| &*topic.name).chain([""]);
-    let values =
-        names.filter_map(|name| config::topic_value(&image, &manager.properties, own, name, UPLOAD_INTERVAL));
-    values
-        .filter_map(|value| value.trim().parse().ok())
-        .map(Duration::from_millis)
-        .fold(DEFAULT_INTERVAL, Duration::min)
+    names.filter_map(|name| upload_interval(manager, &image, name)).fold(DEFAULT_INTERVAL, Duration::min)
 }
 
 /// `None`: it is not known at the moment.

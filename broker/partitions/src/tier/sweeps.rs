@@ -1,15 +1,14 @@
 //! Deletes the shared objects that nobody needs any more. One broker does that for all topics, from the notes of all brokers.
 
 use std::collections::HashMap;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use ottla_metadata::config::{self, UPLOAD_INTERVAL};
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::tier::{recovered, tiered_topics};
 use ottla_tier::{Notes, ObjectName, TopicFolder, is_spent};
 use ottla_tier_store::{StoreError, Sweep, Swept, TierStore};
 
-use super::{DEFAULT_INTERVAL, is_first_broker, rounds};
+use super::{DEFAULT_INTERVAL, is_first_broker, rounds, upload_interval};
 use crate::manager::ReplicaManager;
 
 /// A topic is swept once in so many of its upload intervals. Each sweep costs a LIST request.
@@ -23,15 +22,11 @@ pub(super) async fn run(manager: &ReplicaManager, store: &TierStore) {
         if !is_first_broker(manager) {
             continue;
         }
-        let (image, own) = (manager.image(), Some(manager.shared().options.broker_id));
+        let image = manager.image();
         let (earlier, mut due) = (std::mem::take(&mut swept_at), Vec::new());
         for (topic, generation) in tiered_topics(&image) {
             let folder = TopicFolder { topic_id: topic.id.0, generation };
-            let interval_ms =
-                config::topic_value(&image, &manager.properties, own, &topic.name, UPLOAD_INTERVAL);
-            let interval = interval_ms
-                .and_then(|text| text.trim().parse().ok())
-                .map_or(DEFAULT_INTERVAL, Duration::from_millis);
+            let interval = upload_interval(manager, &image, &topic.name).unwrap_or(DEFAULT_INTERVAL);
             // The first sweep comes early, so that frequent restarts cannot put it off for ever.
             let is_due = match earlier.get(&folder) {
                 Some(at) => at.elapsed() >= interval.saturating_mul(INTERVALS_OF_SWEEP),
