@@ -25,7 +25,11 @@ pub(crate) enum Claims {
 pub(crate) fn look(config: &NodeConfig, adopts: bool) -> anyhow::Result<Claims> {
     refuse_doubles(config)?;
     refuse_used(config, adopts)?;
-    look_at_owners(config, adopts)
+    let claims = look_at_owners(config, adopts)?;
+    if claims == Claims::Clear {
+        progress::refuse_if_kafka_ran(config)?;
+    }
+    Ok(claims)
 }
 
 /// Refuses directories of another node or of several clusters.

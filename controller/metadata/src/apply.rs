@@ -338,6 +338,7 @@ fn partition(index: LogIndex, record: &proto::PartitionRecord) -> Result<Partiti
         recovering: record.recovering,
         directories: uuids(index, &record.directories)?,
         has_records: record.has_records,
+        has_flushed_member: record.has_flushed_member,
         returning: ids(&record.returning),
         log_reports: record.log_reports.iter().map(LogReport::from).collect(),
     })
@@ -390,6 +391,7 @@ impl PartitionImage {
                 .map(|id| bytes::Bytes::copy_from_slice(id.as_bytes()))
                 .collect(),
             has_records: self.has_records,
+            has_flushed_member: self.has_flushed_member,
             returning: ids(&self.returning),
             log_reports: self.log_reports.iter().map(proto::LogReport::from).collect(),
         }

@@ -304,6 +304,7 @@ impl<'a> PartitionChange<'a> {
         self.elect();
         self.complete_reassignment();
         self.tidy_returning();
+        self.new.has_flushed_member &= self.new.leader.is_none();
         // A replica that is none any more must not be heard under the old epoch.
         let left_replicas = self.old.replicas.iter().any(|id| !self.new.replicas.contains(id));
         let leader_changed = self.new.leader != self.old.leader;

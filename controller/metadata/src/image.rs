@@ -221,6 +221,8 @@ pub struct PartitionImage {
     pub recovering: bool,
     /// There are records, or were: an empty log is not all of the partition.
     pub has_records: bool,
+    /// Kafka stopped one of the returning replicas cleanly. So the logs of replicas that are not returning do not count.
+    pub has_flushed_member: bool,
     /// Replicas that were complete when their process ended. What is left of their logs they must show before they lead.
     pub returning: Vec<BrokerId>,
     /// What replicas have reported about their logs. Only used while there is no leader and a replica is returning.
@@ -246,6 +248,11 @@ impl LogReport {
     /// Logs are compared by this: of two, the one with the larger value has every committed record that the other has.
     pub fn rank(&self) -> (i32, i64) {
         (self.last_epoch, self.log_end)
+    }
+
+    /// The log had records, and all have expired or were deleted. They were committed, but their epoch is not known any more.
+    pub fn has_only_deleted_records(&self) -> bool {
+        self.last_epoch < 0 && self.log_end > 0
     }
 
     /// The broker could not open the log, so nobody knows what is in it.

@@ -181,7 +181,7 @@ fn refuse_log(config: &NodeConfig, error: ReadError) -> Failure {
         ReadError::Migrating => of_zookeeper(),
         ReadError::Missing(_) if is_of_zookeeper(config) => of_zookeeper(),
         ReadError::Missing(why) => cannot_read(why)
-            .hint("set log.dirs and metadata.log.dir as in Kafka; to add a new, empty node to a cluster, omit --adopt"),
+            .hint("set log.dirs and metadata.log.dir as in Kafka; omit --adopt only for a new node with empty disks"),
         ReadError::Damaged(why) => {
             cannot_read(why).hint("repair this node in Kafka first, so that it copies the log from the controllers again")
         }

@@ -64,6 +64,26 @@ pub(super) fn agreement(metadata_dir: &Path) -> anyhow::Result<Option<Agreement>
     Ok(Some(agreement.ok_or_else(damaged)?))
 }
 
+/// Refuses the metadata of a finished take-over if Kafka has run since. Topics and ACLs would go back to an earlier state.
+pub(crate) fn refuse_if_kafka_ran(config: &NodeConfig) -> Result<(), Failure> {
+    let Some(kafka_log) = super::find_metadata_log(config) else { return Ok(()) };
+    // The node needs neither of them any more, so what it cannot read proves nothing.
+    let agreed = agreement(&config.metadata_dir).ok().flatten();
+    let Some(then) = agreed.and_then(|agreed| agreed.positions.get(&config.node_id).copied()) else {
+        return Ok(());
+    };
+    let Ok(now) = super::metadata_log::read_directory(&kafka_log) else { return Ok(()) };
+    if now.content.position.end_offset <= then.end_offset {
+        return Ok(());
+    }
+    Err(Failure::new("Kafka has run on this node's disks since Ottla took them over").hint(format!(
+        "if you went back to Kafka, delete {} on every node, and start with --adopt again. If Kafka was started by mistake, move {} to \
+         another location, and rename the directories that Kafka has marked with -stray back to their old names",
+        config.metadata_dir.display(),
+        kafka_log.display()
+    )))
+}
+
 /// The cluster knows everything that was taken over, and from now on this node may write to its logs.
 pub(crate) fn end(metadata_dir: &Path) -> io::Result<()> {
     match std::fs::remove_file(metadata_dir.join(MARKER)) {

@@ -283,6 +283,21 @@ fn an_agreement_is_read_back_unless_it_is_damaged() {
 }
 
 #[test]
+fn the_metadata_of_a_take_over_is_refused_once_kafka_has_run_again() {
+    let disk = Disk::new();
+    let config = disk.config(&[]);
+    let now = metadata_log::read(&config).ok().unwrap().content.position;
+    std::fs::create_dir_all(&config.metadata_dir).unwrap();
+    for (behind, is_refused) in [(0, false), (1, true)] {
+        let then = ottla_proto::take_over::LogPosition { end_offset: now.end_offset - behind, ..now };
+        let agreement = Agreement { newest: None, positions: [(config.node_id, then)].into() };
+        progress::begin(&config.metadata_dir, Some(&agreement)).unwrap();
+        progress::end(&config.metadata_dir).unwrap();
+        assert_eq!(progress::refuse_if_kafka_ran(&config).is_err(), is_refused);
+    }
+}
+
+#[test]
 fn a_take_over_is_marked_until_the_broker_is_registered() {
     let directory = tempfile::tempdir().unwrap();
     let partition = directory.path().join("a-0");

@@ -61,6 +61,42 @@ fn leads(image: &MetadataImage) -> Option<i32> {
     t(image).leader.map(|leader| leader.0)
 }
 
+/// Broker 3 was down while the others took more records. Then retention deleted them all.
+#[test]
+fn a_log_whose_records_are_all_deleted_loses_only_to_a_longer_one() {
+    for (of_second, expected) in
+        [((-1, 200, true), 1), ((0, 200, true), 1), ((0, 150, true), 1), ((0, 201, true), 2)]
+    {
+        let mut image = fenced(&written(&[1, 2, 3], "2"), 3);
+        for id in [1, 2, 3] {
+            image = start(&image, id, false);
+        }
+        for (id, told) in [(3, (0, 100, true)), (2, of_second), (1, (-1, 200, true))] {
+            image = tell(&image, id, told);
+        }
+        assert_eq!(leads(&image), Some(expected), "{of_second:?}");
+    }
+}
+
+/// Broker 3 has led, and has records that it never replicated. Whether they are needed depends on what the others may have lost.
+#[test]
+fn a_longer_log_outside_the_isr_does_not_lead_if_kafka_stopped_a_member_cleanly() {
+    for (has_flushed_member, expected) in [(true, 1), (false, 3)] {
+        let mut image = fenced(&written(&[1, 2, 3], "2"), 3);
+        for id in [1, 2, 3] {
+            image = start(&image, id, false);
+        }
+        let partition_epoch = crate::image::PartitionEpoch(t(&image).partition_epoch.0 + 1);
+        let marked = PartitionImage { partition_epoch, has_flushed_member, ..t(&image).clone() };
+        let marked = marked.to_record(image.topic_by_name("t").unwrap().id, 0);
+        image = super::tests::after(&image, &[record(Record::Partition(marked))]);
+        for (id, log_end) in [(3, 700), (2, 200), (1, 200)] {
+            image = tell(&image, id, (0, log_end, true));
+        }
+        assert_eq!((leads(&image), t(&image).has_flushed_member), (Some(expected), false));
+    }
+}
+
 /// All processes end at once, and one machine loses what it had not synced. In whatever order they are back, one of those leads that
 /// have everything.
 #[test]

@@ -12,7 +12,8 @@ use ottla_proto::take_over::{Agreement, KafkaState, NodeReport, Obstacle, Replic
 
 use super::beginning::{MIN_ISR, setting};
 use super::obstacles::{
-    brokers_with_replicas, obstacle, other_cluster, rank, replicas_of, wrong_moment, wrong_setup,
+    brokers_with_replicas, has_stopped_cleanly, obstacle, other_cluster, rank, replicas_of, wrong_moment,
+    wrong_setup,
 };
 use crate::image::{LogIndex, MetadataImage};
 
@@ -105,6 +106,11 @@ fn obstacles(newest: &NodeReport, report: &NodeReport) -> Vec<Obstacle> {
 /// Kafka's state, with what only the brokers' disks and files can tell.
 fn first_state(state: &KafkaState, reports: &BTreeMap<i32, NodeReport>) -> KafkaState {
     let on_disks: BTreeMap<i32, _> = reports.iter().map(|(id, report)| (*id, replicas_of(report))).collect();
+    let flushed: BTreeSet<i32> = reports
+        .values()
+        .filter(|report| has_stopped_cleanly(state, report))
+        .map(|report| report.node_id)
+        .collect();
     let mut first = state.clone();
     for record in &mut first.records {
         let Some(Record::Partition(partition)) = &mut record.record else { continue };
@@ -121,6 +127,8 @@ fn first_state(state: &KafkaState, reports: &BTreeMap<i32, NodeReport>) -> Kafka
             }
         }
         partition.has_records = logs.values().any(|log| log.log_end > 0);
+        partition.has_flushed_member =
+            partition.isr.iter().any(|id| logs.contains_key(id) && flushed.contains(id));
         partition.returning = returning(partition, &logs);
     }
     keep_minimum(&mut first, reports);
@@ -134,6 +142,7 @@ fn returning(partition: &PartitionRecord, logs: &BTreeMap<i32, Replica>) -> Vec<
     // The members may have lost power, or their disks may be an earlier copy. A longer log then has records that they have lost.
     let is_ahead = |log: &Replica| {
         log.log_end > 0
+            && !partition.has_flushed_member
             && members
                 .iter()
                 .all(|member| log.log_end > member.log_end && log.last_epoch >= member.last_epoch)

@@ -169,6 +169,10 @@ pub(super) fn wrong_moment(newest: &NodeReport, report: &NodeReport) -> Option<O
         return Some(obstacle(problem, RAN_BEFORE));
     } else if has_missed_last_start(state, report) {
         format!("the disks of node {id} are from before its last start in Kafka")
+    } else if has_stopped_in_part(report) {
+        format!(
+            "Kafka has closed only some log directories of node {id} cleanly: the others may be an earlier copy"
+        )
     } else {
         return None;
     };
@@ -197,6 +201,23 @@ fn newer_records(state: &KafkaState, report: &NodeReport) -> Option<String> {
         replica.is_some_and(|(replica, _)| replica.last_epoch > partition.leader_epoch)
     };
     some_of(&partitions(state).filter(|(_, partition)| is_newer(partition)).collect::<Vec<_>>())
+}
+
+/// Whether Kafka has flushed all logs of a broker at the end of its last registration.
+pub(super) fn has_stopped_cleanly(state: &KafkaState, report: &NodeReport) -> bool {
+    let own = state.brokers.iter().find(|broker| broker.broker_id == report.node_id);
+    own.is_some_and(|broker| stops(report).all(|epoch| epoch == broker.broker_epoch))
+}
+
+/// A copy from a running broker has no marker of a clean shutdown. Kafka writes the markers of all directories within moments.
+fn has_stopped_in_part(report: &NodeReport) -> bool {
+    stops(report).any(|epoch| epoch >= 0) && stops(report).any(|epoch| epoch < 0)
+}
+
+/// The broker epochs in the markers of the directories that have replicas; -1: there is no marker.
+fn stops(report: &NodeReport) -> impl Iterator<Item = i64> {
+    let used = report.directories.iter().filter(|directory| !directory.replicas.is_empty());
+    used.map(|directory| directory.stopped_broker_epoch)
 }
 
 /// Before Kafka unfences a broker, the broker has copied its own registration and removed the markers of its last clean shutdown.

@@ -119,7 +119,15 @@ fn every_voter_and_every_registered_broker_with_a_replica_is_awaited() {
 #[test]
 fn disks_of_other_clusters_and_moments_are_refused_by_name() {
     type Change = fn(&mut NodeReport);
-    let cases: [(Change, &str); 8] = [
+    let cases: [(Change, &str); 9] = [
+        (
+            |report| {
+                report
+                    .directories
+                    .push(LogDirectory { stopped_broker_epoch: -1, ..report.directories[0].clone() });
+            },
+            "only some log directories of node 2",
+        ),
         (|report| report.cluster_id = "xyz".into(), "node 2 belong to cluster xyz"),
         (|report| report.epoch_starts[0].checksum = 23, "differ in epoch 2"),
         (|report| ends_at(1, BROKER_EPOCH)(report), "node 2 are from before its last start"),
@@ -166,8 +174,16 @@ fn complete_replicas_return_and_so_does_one_that_has_more_than_they_have() {
         (partition.isr, partition.eligible_leader_replicas, partition.returning),
         (vec![3], vec![2], vec![2, 3])
     );
+    let longer = changed(reports(&[3], &[]), 1, |report| report.directories[0].replicas[0].log_end = 11);
+    let partition = first_partition(&longer);
+    assert_eq!(
+        (partition.returning, partition.has_flushed_member),
+        (vec![3], true),
+        "node 3 has lost nothing"
+    );
     let log_of_first = |last_epoch| {
-        changed(reports(&[3], &[]), 1, move |report| {
+        let killed = changed(reports(&[3], &[]), 3, |report| report.directories[0].stopped_broker_epoch = -1);
+        changed(killed, 1, move |report| {
             let replica = &mut report.directories[0].replicas[0];
             (replica.last_epoch, replica.log_end) = (last_epoch, 11);
         })
