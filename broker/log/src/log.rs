@@ -258,6 +258,11 @@ impl Log {
         other.end_offset <= other.log_start_offset || is_in_both()
     }
 
+    /// The epochs that began before the end of the log, each with its first offset, in order.
+    pub fn epoch_starts(&self) -> Vec<(i32, i64)> {
+        self.epochs.before(self.end_offset)
+    }
+
     /// Epoch of an offset.
     pub fn epoch_for_offset(&self, offset: i64) -> Option<i32> {
         self.epochs.epoch_for_offset(offset)

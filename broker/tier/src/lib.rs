@@ -1,5 +1,5 @@
 //! Tiered storage (KIP-405) without any I/O: the formats, and the decisions what to upload, keep and delete. Start with [`TierIndex`].
-//! `docs/adr/002-tiered-storage.md` explains the design and its rules (T1 to T13).
+//! `docs/adr/002-tiered-storage.md` explains the design and its rules (T1 to T14).
 //!
 //! | module | contents |
 //! |---|---|
@@ -11,6 +11,7 @@
 //! | `plan` | what to upload next, and how far retention moves the start of the log |
 //! | `slicing`, `shared` | when the records of open segments are uploaded, and the objects that partitions share for them |
 //! | `recovery` | what the store alone says about a partition |
+//! | `lineage` | which objects an unclean election has discarded |
 //! | `lru` | which entries a cache keeps |
 //! | [`exchange`] | what followers ask their leaders |
 //!
@@ -21,6 +22,7 @@ mod chunk;
 pub mod exchange;
 mod footer;
 mod index;
+mod lineage;
 mod lru;
 mod name;
 mod plan;
@@ -34,6 +36,7 @@ pub use check::{Agreed, Checked, Fault, Unreadable};
 pub use chunk::{BatchMarks, CHUNK_BYTES, Chunk, Cut, Slice, Wanted};
 pub use footer::{AbortedTransaction, Footer, FormatError, TRAILER_BYTES, seal, tail_bytes, unseal};
 pub use index::{Part, TierIndex};
+pub use lineage::History;
 pub use lru::Lru;
 pub use name::{Folder, ObjectName, TopicFolder};
 pub use plan::{Limits, Span, TierRules};

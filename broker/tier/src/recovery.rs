@@ -1,11 +1,12 @@
 //! Finds out from the store alone what a partition had (T11): from the names of its objects, and from the notes of its brokers.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 
 use ottla_proto::tier::{Recovered, ReplicaNote};
 use uuid::Uuid;
 
+use crate::lineage;
 use crate::name::{Folder, ObjectName};
 
 /// The newest that any broker has noted about each partition.
@@ -27,6 +28,9 @@ impl Notes {
             known.log_start_offset = known.log_start_offset.max(note.log_start_offset);
             known.listed_end_offset = known.listed_end_offset.max(note.listed_end_offset);
             known.stored_end_offset = known.stored_end_offset.max(note.stored_end_offset);
+            if lineage::progress(note.lineage.as_ref()) > lineage::progress(known.lineage.as_ref()) {
+                known.lineage = note.lineage;
+            }
         }
     }
 
@@ -36,13 +40,15 @@ impl Notes {
     }
 }
 
-/// The offset up to which an object belongs to the log. A cluster that was replaced may have gone on uploading for a minute (T12).
+/// The offset up to which an object belongs to the log. A cluster that was replaced may have gone on uploading for a minute (T12), and
+/// an unclean election may have discarded records (T14).
 pub fn valid_end_offset(object: &ObjectName, recovered: Option<&Recovered>) -> i64 {
     let recoveries = recovered
         .into_iter()
         .flat_map(|last| last.earlier.iter().chain([(&last.leader_epoch, &last.end_offset)]));
     let later = recoveries.filter(|(leader_epoch, _)| object.leader_epoch < **leader_epoch);
-    later.map(|(_, end_offset)| *end_offset).fold(object.end_offset, i64::min)
+    let own = recovered.and_then(|last| last.valid_ends.get(&object.leader_epoch));
+    later.map(|(_, end_offset)| end_offset).chain(own).copied().fold(object.end_offset, i64::min)
 }
 
 /// What the store has of a partition.
@@ -56,11 +62,37 @@ pub struct Extent {
     pub leader_epoch: i32,
     /// Records that should be in the store and are not. The last range can begin at the end.
     pub missing: Vec<Range<i64>>,
+    /// By leader epoch: the objects of that leader do not count from this offset on.
+    pub valid_ends: BTreeMap<i32, i64>,
+    /// Whether an object that does not count for this reason goes beyond the end of the log.
+    pub has_discarded_end: bool,
 }
 
 impl Extent {
     /// `own` are the partition's own objects, and `slices` its slices in shared ones.
     pub fn of(
+        own: &[ObjectName],
+        slices: &[ObjectName],
+        note: &ReplicaNote,
+        recovered: Option<&Recovered>,
+    ) -> Self {
+        let (mut recovered, mut discarded_end_offset) = (recovered.cloned().unwrap_or_default(), 0);
+        for (name, lineage) in
+            own.iter().chain(slices).filter_map(|name| Some((name, note.lineage.as_ref()?)))
+        {
+            let end_offset = lineage::valid_end_offset(lineage, name.leader_epoch);
+            if end_offset < name.end_offset {
+                let known = recovered.valid_ends.entry(name.leader_epoch).or_insert(end_offset);
+                *known = end_offset.min(*known);
+                discarded_end_offset = name.end_offset.max(discarded_end_offset);
+            }
+        }
+        let extent = Self::of_valid(own, slices, note, Some(&recovered));
+        let has_discarded_end = discarded_end_offset > extent.end_offset;
+        Self { valid_ends: recovered.valid_ends, has_discarded_end, ..extent }
+    }
+
+    fn of_valid(
         own: &[ObjectName],
         slices: &[ObjectName],
         note: &ReplicaNote,
@@ -93,6 +125,7 @@ impl Extent {
                 end_offset,
                 leader_epoch,
                 missing: Vec::from_iter(missing),
+                ..Self::default()
             };
         };
         // But the slices after the tier index stay until a newer note says otherwise (T13). One that is not there has not expired.
@@ -110,7 +143,7 @@ impl Extent {
         }
         missing.push(end_offset..note.stored_end_offset);
         missing.retain(|range| !range.is_empty());
-        Self { start_offset, end_offset, leader_epoch, missing }
+        Self { start_offset, end_offset, leader_epoch, missing, ..Self::default() }
     }
 
     /// For a topic whose records never expire: what the store lacks at the start is missing too. Otherwise the new cluster would

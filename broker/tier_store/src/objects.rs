@@ -80,10 +80,19 @@ impl TierStore {
     /// A folder that is gone must not look like an empty store (T6), and an upload must not create it on the wrong disk.
     pub(crate) async fn check_folder(&self) -> Result<(), StoreError> {
         let Location::Folder(path) = &self.options.location else { return Ok(()) };
-        let path = path.clone();
-        let gone =
-            |path: &std::path::Path| StoreError::Store(format!("the folder {} is gone", path.display()));
-        within(FOLDER_TIMEOUT, on_disk(move || if path.is_dir() { Ok(()) } else { Err(gone(&path)) })).await
+        let (path, was_claimed) = (path.clone(), self.was_claimed());
+        let look = move || {
+            let problem = if !path.is_dir() {
+                "is gone"
+            } else if was_claimed && !["owner", "cluster"].iter().any(|name| path.join(name).is_dir()) {
+                // A mount point is a folder even while nothing is mounted there.
+                "has lost its content: mount it again. To go on with an empty store, create the folder 'owner' in it"
+            } else {
+                return Ok(());
+            };
+            Err(StoreError::Store(format!("the folder {} {problem}", path.display())))
+        };
+        within(FOLDER_TIMEOUT, on_disk(look)).await
     }
 
     async fn get_range(&self, path: &Path, range: Range<u64>) -> Result<Bytes, StoreError> {

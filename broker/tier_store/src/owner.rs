@@ -3,6 +3,7 @@
 //! The object `owner/<generation>` names a cluster, and the highest generation counts. The first cluster creates generation 1, and
 //! `ottla tier recover` the next one. A broker checks before each deletion, and once a minute while it uploads.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -35,6 +36,8 @@ pub(crate) struct Ownership {
     own: Mutex<Option<Owner>>,
     /// What the store said, and when it was asked.
     seen: Mutex<Option<(Owner, Instant)>>,
+    /// This cluster has owned the store, so the store cannot be empty.
+    was_claimed: AtomicBool,
 }
 
 fn path_of(generation: u32) -> Path {
@@ -45,6 +48,16 @@ impl TierStore {
     /// Says which cluster this broker belongs to, and in which generation that has begun.
     pub fn set_cluster(&self, own: Owner) {
         *self.ownership.own.lock() = Some(own);
+    }
+
+    /// Says that this cluster has owned the store, perhaps before this broker started.
+    pub fn set_claimed(&self) {
+        self.ownership.was_claimed.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether this broker knows that its cluster has owned the store.
+    pub fn was_claimed(&self) -> bool {
+        self.ownership.was_claimed.load(Ordering::Relaxed)
     }
 
     /// Whether this cluster only reads the store of another one.
@@ -132,6 +145,9 @@ impl TierStore {
     fn note_owner(&self, owner: &Owner, asked: Instant) {
         let was_foreign = self.foreign_owner().is_some();
         *self.ownership.seen.lock() = Some((owner.clone(), asked));
+        if self.own().is_ok_and(|own| own.cluster_id == owner.cluster_id) {
+            self.set_claimed();
+        }
         if self.foreign_owner().is_some() && !was_foreign {
             tracing::error!(
                 url = self.options.url,

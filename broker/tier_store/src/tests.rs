@@ -188,6 +188,19 @@ async fn only_the_newest_owner_changes_the_store() {
 }
 
 #[tokio::test]
+async fn a_share_that_is_not_mounted_takes_no_upload() {
+    let fixture = Fixture::new(1 << 30);
+    fixture.upload(0, &batches(0, &[9]), 1 << 20).await.unwrap();
+    let (store, share) = (fixture.directory.path().join("store"), fixture.directory.path().join("share"));
+    std::fs::rename(&store, &share).unwrap();
+    std::fs::create_dir(&store).unwrap();
+    assert!(matches!(fixture.upload(1, &batches(1, &[9]), 1 << 20).await, Err(StoreError::Store(_))));
+    assert!(!fixture.store.is_up() && std::fs::read_dir(&store).unwrap().next().is_none());
+    std::fs::rename(&share, &store).unwrap();
+    fixture.upload(1, &batches(1, &[9]), 1 << 20).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_store_that_lists_but_refuses_uploads_stays_down() {
     let fixture = Fixture::new(1 << 30);
     fixture.upload(0, &batches(0, &[9]), 1 << 20).await.unwrap();

@@ -16,7 +16,7 @@ use ottla_proto::admin::{
     RecoverTierReply, RecoverTierRequest, RecoveredPartition, RecoveredTopic, UnreadableRecords,
 };
 use ottla_proto::controller::{CreateAcls, CreateTopics, RestoreTopics, RestoredTopic};
-use ottla_proto::tier::{Catalog, CatalogTopic, Group};
+use ottla_proto::tier::{Catalog, CatalogTopic, Group, Recovered};
 use ottla_security::Principal;
 use ottla_tier::{Extent, Notes, TopicFolder};
 use ottla_tier_store::{Origin, StoreError, TierStore};
@@ -82,7 +82,7 @@ async fn find<'a>(
         Restoration::Refused(why) => reply.error = why,
         Restoration::Done(partitions) => {
             reply.was_recovered = true;
-            let extent = |done: &ottla_proto::tier::Recovered| Extent {
+            let extent = |done: &Recovered| Extent {
                 start_offset: done.start_offset,
                 end_offset: done.end_offset,
                 ..Extent::default()
@@ -148,7 +148,12 @@ fn doubts(found: &[Found<'_>], noted_ms: Option<i64>) -> Vec<String> {
              since, or they are missing"
         )
     };
-    found.iter().filter(|found| found.shortened > 0).map(doubt).collect()
+    let discarded = found.iter().filter(|found| found.extents.iter().any(|extent| extent.has_discarded_end));
+    let discarded = discarded.map(|found| {
+        let name = &found.topic.name;
+        format!("the store has more records of topic \"{name}\", but the lost cluster had discarded them, so they stay away")
+    });
+    found.iter().filter(|found| found.shortened > 0).map(doubt).chain(discarded).collect()
 }
 
 /// Keeps the offsets for recovered partitions. None is beyond the end of its log, because new records will get those offsets.
@@ -348,8 +353,13 @@ impl AdminService {
         for Found { topic, extents, .. } in
             found.iter().filter(|found| !found.reply.was_recovered && found.reply.error.is_empty())
         {
-            let offsets =
-                extents.iter().map(|extent| (extent.start_offset..extent.end_offset, extent.leader_epoch));
+            let offsets = extents.iter().map(|extent| Recovered {
+                start_offset: extent.start_offset,
+                end_offset: extent.end_offset,
+                leader_epoch: extent.leader_epoch,
+                valid_ends: extent.valid_ends.clone(),
+                ..Recovered::default()
+            });
             let restored =
                 tier::recovered_topic(&image, &self.properties, self.node_id, topic, offsets.collect());
             let factor = restored.topic.as_ref().map_or(0, |new| new.replication_factor);

@@ -1,9 +1,9 @@
 //! Deletes the objects of topics that were deleted, or whose tiered storage was turned off. The metadata lists their folders until a
-//! broker reports that they are gone (`ottla_metadata::tier`).
+//! broker reports that they are gone (`ottla_metadata::tier`). The same broker notes in the metadata that the cluster has claimed the store.
 
 use ottla_link::ControllerClient;
-use ottla_metadata::tier::folders_to_delete;
-use ottla_proto::controller::ReportDeletedFolders;
+use ottla_metadata::tier::{folders_to_delete, has_claimed_store};
+use ottla_proto::controller::{ReportDeletedFolders, RestoreTopics};
 use ottla_tier_store::TierStore;
 
 use super::{is_first_broker, rounds};
@@ -20,6 +20,13 @@ pub(super) async fn run(manager: &ReplicaManager, store: &TierStore, controller:
             continue;
         }
         let image = manager.image();
+        let claim = RestoreTopics { owner_generation: 1, ..RestoreTopics::default() };
+        if store.was_claimed()
+            && !has_claimed_store(&image)
+            && let Err(error) = controller.submit(claim, ControllerClient::PATIENCE).await
+        {
+            tracing::debug!(%error, "cannot note that this cluster owns tiered storage; trying again in the next round");
+        }
         let mut folders = Vec::new();
         for folder in folders_to_delete(&image).take(FOLDERS_MAX) {
             if !store.is_read_only() {

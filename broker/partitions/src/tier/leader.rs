@@ -49,7 +49,7 @@ pub(super) enum Job {
 #[derive(Debug)]
 pub(super) enum Done {
     Surveyed(Vec<Part>),
-    Followed(Followed),
+    Followed(Box<Followed>),
     Uploaded(Part),
     Deleted(i64),
 }
@@ -173,7 +173,9 @@ pub(super) async fn carry_out(
             }
             Done::Surveyed(with_valid_offsets(parts, recovered.as_ref()))
         }
-        Job::Follow(index, told) => Done::Followed(read_only::follow(store, folder, &index, told).await?),
+        Job::Follow(index, told) => {
+            Done::Followed(Box::new(read_only::follow(store, folder, &index, told).await?))
+        }
         Job::Upload(mut source) => {
             manager.image().cluster_id().clone_into(&mut source.footer.cluster_id);
             Done::Uploaded(store.upload(folder, source).await?)
@@ -185,7 +187,7 @@ pub(super) async fn carry_out(
     })
 }
 
-/// Cuts off what a replaced cluster has uploaded after the recovery.
+/// Cuts off what a replaced cluster has uploaded after the recovery, and what it had discarded.
 pub(super) fn with_valid_offsets(mut parts: Vec<Part>, recovered: Option<&Recovered>) -> Vec<Part> {
     for part in &mut parts {
         part.end_offset = part.end_offset.min(valid_end_offset(&part.object, recovered));
@@ -311,7 +313,7 @@ impl Partition {
             let listed_end = tier.index.end_offset();
             let has_changed = match done {
                 Done::Followed(followed) => {
-                    self.take_followed(state, followed, wakes);
+                    self.take_followed(state, *followed, wakes);
                     return false;
                 }
                 Done::Deleted(offset) => {

@@ -131,6 +131,9 @@ impl ReplicaManager {
         if let Some(store) = &self.shared.options.tier {
             let generation = ottla_metadata::tier::owner_generation(image);
             store.set_cluster(Owner { generation, cluster_id: image.cluster_id().to_owned() });
+            if ottla_metadata::tier::has_claimed_store(image) {
+                store.set_claimed();
+            }
         }
     }
 

@@ -2,6 +2,7 @@
 //! changed, so an idle cluster sends next to no requests.
 
 use std::collections::HashMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -9,7 +10,7 @@ use bytes::Bytes;
 use ottla_link::log_limit::LogLimit;
 use ottla_metadata::internal_topics::{CONSUMER_OFFSETS, SCHEMAS};
 use ottla_proto::tier::{GroupOffsets, ReplicaNote, ReplicaNotes, SchemaRecord, SchemaRecords};
-use ottla_tier::{FormatError, seal};
+use ottla_tier::{FormatError, History, seal};
 use ottla_tier_store::{Note, StoreError, TierStore};
 use ottla_wire::records::{Batches, checksum};
 
@@ -40,9 +41,19 @@ struct Written {
 
 pub(super) async fn run(manager: &Arc<ReplicaManager>, store: &TierStore, offsets: &ReadOffsets) {
     let (mut rounds, mut written) = (rounds(manager), HashMap::<Note, Written>::new());
+    let (mut leaders, mut leaders_at) = (None, Instant::now());
     loop {
         rounds.tick().await;
         let (own, interval) = (own_notes(manager), interval(manager));
+        // An old note would let a recovery mix the records of before and after an unclean election (T14).
+        if interval > METADATA_INTERVAL && leaders_at.elapsed() >= METADATA_INTERVAL {
+            let asked = Arc::clone(manager);
+            let now = on_disk(move || digest_of_leaders(&replica_notes(&asked))).await;
+            if std::mem::replace(&mut leaders, now) != now {
+                written.retain(|note, _| !matches!(note, Note::Replicas(_)));
+            }
+            leaders_at = Instant::now();
+        }
         // Another broker may write it now.
         written.retain(|note, _| own.contains(note));
         for note in own {
@@ -136,6 +147,15 @@ pub(super) fn replica_notes(manager: &ReplicaManager) -> ReplicaNotes {
     ReplicaNotes { replicas }
 }
 
+/// Changes when other leaders count, but not when records are written or expire.
+fn digest_of_leaders(notes: &ReplicaNotes) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    for lineage in notes.replicas.iter().filter_map(|note| note.lineage.as_ref()) {
+        (lineage.epoch_starts.keys().next_back(), lineage.settled_epoch).hash(&mut hasher);
+    }
+    hasher.finish()
+}
+
 fn schemas(partition: &Partition) -> Option<SchemaRecords> {
     // This fails as long as an earlier leader may have committed more.
     partition.list_offset(crate::OffsetQuery::Latest, Some(crate::Isolation::ReadUncommitted), -1).ok()?;
@@ -175,8 +195,22 @@ impl Partition {
         let state = &mut *self.lock();
         let (log, tier) =
             (state.log.as_deref()?, state.tier.as_deref_mut().filter(|tier| tier.is_start_known)?);
-        let (leader_epoch, listed) =
-            (state.machine.leader_epoch(), tier.listed(log, ottla_link::Clock::steady_wall_ms()));
+        let listed = tier.listed(log, ottla_link::Clock::steady_wall_ms());
+        let progress = tier.progress(state.machine.leader_epoch());
+        let stored_end_offset = progress.slicing.stored_end_offset(listed);
+        // A follower that has not heard from its leader may still have records that the leader has not.
+        let leader_epoch = if state.machine.is_leader() || progress.is_reconciled {
+            state.machine.leader_epoch()
+        } else {
+            log.latest_epoch().unwrap_or(0)
+        };
+        let history = History {
+            epochs: &log.epoch_starts(),
+            leader_epoch,
+            // A follower's log can end before its leader's epoch begins.
+            end_offset: if state.machine.is_leader() { log.end_offset() } else { i64::MAX },
+            stored_end_offset: (!tier.index.has_gap(log.log_start_offset())).then_some(stored_end_offset),
+        };
         Some(ReplicaNote {
             topic_id: Bytes::copy_from_slice(self.topic_id().as_bytes()),
             generation: tier.rules.generation,
@@ -185,7 +219,8 @@ impl Partition {
             log_start_offset: tier.index.log_start_offset(),
             low_watermark: if state.machine.is_leader() { state.machine.low_watermark().max(0) } else { 0 },
             listed_end_offset: tier.index.covered_from(0),
-            stored_end_offset: tier.progress(leader_epoch).slicing.stored_end_offset(listed),
+            stored_end_offset,
+            lineage: history.lineage(&tier.index),
         })
     }
 }

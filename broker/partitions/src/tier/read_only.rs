@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use ottla_link::log_limit::LogLimit;
-use ottla_link::{ControllerClient, SubmitError};
+use ottla_link::{Clock, ControllerClient, SubmitError};
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::tier::{read_only_topic, tiered_topics};
 use ottla_proto::controller::{
@@ -17,7 +17,7 @@ use ottla_proto::controller::{
 };
 use ottla_proto::tier::{Catalog, CatalogTopic, Recovered, ReplicaNote};
 use ottla_replica::Input;
-use ottla_tier::{Extent, Folder, Part, TierIndex};
+use ottla_tier::{Extent, Folder, Part, TierIndex, valid_end_offset};
 use ottla_tier_store::{StoreError, TierStore};
 
 use super::leader::with_valid_offsets;
@@ -31,6 +31,8 @@ use crate::waiter::Wakes;
 pub(super) struct Told {
     note: ReplicaNote,
     recovered: Option<Recovered>,
+    /// The other cluster keeps records for at least so many milliseconds, unless somebody deletes them.
+    kept_ms: i64,
     /// When this broker has read it. A listing from before that can lack objects.
     at: Instant,
 }
@@ -82,6 +84,7 @@ async fn round(
             let told = Told {
                 note: notes.of(&folder),
                 recovered: topic.recovered.get(&folder.partition).cloned(),
+                kept_ms: kept_ms(topic),
                 at,
             };
             let progress = tier.progress(state.machine.leader_epoch());
@@ -94,6 +97,16 @@ async fn round(
     })
     .await;
     Ok(())
+}
+
+fn kept_ms(topic: &CatalogTopic) -> i64 {
+    let value =
+        |name: &str| topic.settings.get(name).or(topic.inherited.get(name))?.trim().parse::<i64>().ok();
+    match (value("retention.ms"), value("retention.bytes")) {
+        (Some(..0), Some(..0)) => i64::MAX,
+        (Some(retention_ms), Some(..0)) => retention_ms,
+        _ => 0,
+    }
 }
 
 /// Deletes first, because a new topic can have the name of an old one.
@@ -168,19 +181,35 @@ pub(super) async fn follow(
     let mut parts = slices.get(&folder.partition).cloned().unwrap_or_default();
     let mut found = store.list(folder, i64::MAX).await?;
     let own: Vec<_> = found.iter().map(|(name, _)| *name).collect();
-    let extent = Extent::of(
+    let mut extent = Extent::of(
         &own,
         &parts.iter().map(|part| part.object).collect::<Vec<_>>(),
         &told.note,
         told.recovered.as_ref(),
     );
+    let valid =
+        Recovered { valid_ends: extent.valid_ends.clone(), ..told.recovered.clone().unwrap_or_default() };
+    // Objects that are gone before their time stay in the list, so that the log start stays (T6). Readers make this look again.
+    let is_young = |part: &Part| Clock::wall_ms().saturating_sub(part.newest_ms) < told.kept_ms;
+    let absent = index.with_only(|part| {
+        (told.note.log_start_offset + 1..=extent.start_offset).contains(&part.end_offset) && is_young(part)
+    });
+    if let Some(first) = absent.parts().first() {
+        extent.start_offset = first.first_offset.max(told.note.log_start_offset);
+    }
     // The other cluster may have deleted an object that is listed here, because it had the same records twice.
     let existing: HashSet<_> = own.into_iter().collect();
-    let index = index.with_only(|part| part.shared.is_none() && existing.contains(&part.object));
-    found.retain(|(name, _)| !index.lists_own_objects_for(name.first_offset..name.end_offset));
+    let index = index.with_only(|part| {
+        let is_valid = part.end_offset <= valid_end_offset(&part.object, Some(&valid));
+        part.shared.is_none() && existing.contains(&part.object) && is_valid
+    });
+    found.retain(|(name, _)| {
+        let offsets = name.first_offset..valid_end_offset(name, Some(&valid));
+        !offsets.is_empty() && !index.lists_own_objects_for(offsets)
+    });
     parts.extend(store.describe(folder, found).await?);
-    parts.extend(index.parts());
-    Ok(Followed { parts: with_valid_offsets(parts, told.recovered.as_ref()), extent, told })
+    parts.extend(index.parts().iter().chain(absent.parts()));
+    Ok(Followed { parts: with_valid_offsets(parts, Some(&valid)), extent, told })
 }
 
 impl Partition {

@@ -277,6 +277,33 @@ impl Pair {
         Extent::of(&own, &slices, &store.replica_notes(1).await.unwrap().of(&folder), None)
     }
 
+    /// The values that a recovered cluster would serve, by their offsets.
+    async fn recovered_values(&self) -> BTreeMap<i64, Bytes> {
+        let (store, folder) = (&self.brokers[0].store, self.folder().partition(0));
+        let extent = self.extent().await;
+        let mut parts = store.describe(&folder, store.list(&folder, i64::MAX).await.unwrap()).await.unwrap();
+        parts.extend(store.slices(self.folder(), Instant::now()).await.unwrap().values().flatten());
+        let valid = ottla_proto::tier::Recovered { valid_ends: extent.valid_ends, ..Default::default() };
+        let mut index = ottla_tier::TierIndex::new(0, extent.start_offset);
+        index.fill(super::leader::with_valid_offsets(parts, Some(&valid)), extent.end_offset);
+        let mut values = BTreeMap::new();
+        for part in index.parts() {
+            let (name, position) = match part.shared {
+                Some(place) => (format!("{}/shared/{}", self.folder(), place.name), place.position),
+                None => (format!("{folder}/{}", part.object), 0),
+            };
+            let object = Bytes::from(std::fs::read(self.directory.path().join("store").join(name)).unwrap());
+            let [first, end] =
+                [position, position + part.record_bytes].map(|at| usize::try_from(at).unwrap());
+            let records =
+                Batches::new(object.slice(first..end)).flat_map(|batch| batch.unwrap().records().unwrap());
+            let offsets = part.first_offset.max(extent.start_offset)..part.end_offset;
+            let records = records.map(Result::unwrap).filter(|record| offsets.contains(&record.offset));
+            values.extend(records.map(|record| (record.offset, record.value.unwrap())));
+        }
+        values
+    }
+
     async fn shared_objects(&self) -> usize {
         self.brokers[0].store.list_shared(&self.folder()).await.unwrap().len()
     }
@@ -454,6 +481,44 @@ async fn whatever_happens_the_leader_serves_its_own_history_and_its_follower_the
         pair.settle().await;
         let read = pair.read(1 - pair.leader).await.unwrap();
         assert!(histories[pair.leader].ends_with(&read), "seed {seed}");
+    }
+}
+
+/// Most elections are unclean, so the store gets several histories with the same offsets.
+#[tokio::test]
+async fn whatever_happens_a_recovery_finds_the_history_of_the_last_leader() {
+    let first = std::env::var("OTTLA_FAULT_SEED").map_or(0, |seed| seed.parse().unwrap());
+    for seed in first..first + 10 {
+        let (mut pair, mut dice) = (Pair::new(), StdRng::seed_from_u64(seed));
+        let mut histories: [Vec<Bytes>; 2] = Default::default();
+        for step in 0..80 {
+            let (leader, follower) = (pair.leader, 1 - pair.leader);
+            match dice.random_range(0..16) {
+                0..3 => histories[leader].extend(pair.produce(dice.random_range(1..5))),
+                3 => {
+                    pair.replicate();
+                    histories[follower] = histories[leader].clone();
+                }
+                4..6 => _ = pair.lead().await,
+                6 => pair.exchange().await,
+                7 => pair.write_note(follower).await,
+                8 => pair.sweep(follower).await,
+                9..12 => pair.elect(follower),
+                _ => {
+                    let wrote = dice.random_bool(0.5);
+                    histories[leader].extend(if wrote { pair.produce(1) } else { Vec::new() });
+                    if !pair.cut().await || histories[leader].is_empty() {
+                        continue;
+                    }
+                    pair.write_note(leader).await;
+                    let mut found = pair.recovered_values().await;
+                    // Until the leader writes, discarded records can follow. They contradict nothing.
+                    found.retain(|offset, _| wrote || *offset < pair.replica(leader).high_watermark());
+                    let expected: BTreeMap<_, _> = (0..).zip(histories[leader].iter().cloned()).collect();
+                    assert!(found == expected, "seed {seed}, step {step}: {:?}", pair.extent().await);
+                }
+            }
+        }
     }
 }
 

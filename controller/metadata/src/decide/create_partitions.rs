@@ -9,10 +9,10 @@ use super::create_topics::{
     NewReplicas, PARTITIONS_MAX, check_assignments, new_partition, placement_refusal,
 };
 use super::{Decision, Refusal, Situation, record, repeated};
-use crate::image::{LeaderEpoch, PartitionImage};
+use crate::image::PartitionImage;
 use crate::internal_topics::is_internal;
 use crate::placement::place;
-use crate::tier::READ_ONLY_LEADER_EPOCH;
+use crate::tier::epoch_of_new_partitions;
 
 pub(super) fn decide(
     situation: Situation<'_>,
@@ -131,9 +131,7 @@ fn grow(
         replicas
     };
     new_replicas.add(situation, &replicas)?;
-    let is_read_only =
-        topic.partitions.first().is_some_and(|first| first.leader_epoch.0 >= READ_ONLY_LEADER_EPOCH);
-    let leader_epoch = LeaderEpoch(if is_read_only { READ_ONLY_LEADER_EPOCH } else { 0 });
+    let leader_epoch = epoch_of_new_partitions(situation.image, topic);
     Ok((i32::try_from(now).unwrap_or(i32::MAX)..)
         .zip(replicas)
         .map(|(index, replicas)| {

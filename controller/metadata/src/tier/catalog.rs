@@ -1,7 +1,6 @@
 //! Writes the metadata into the catalog in tiered storage, and turns another cluster's catalog into commands.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 
 use bytes::Bytes;
 use ottla_proto::controller::{
@@ -28,7 +27,7 @@ const PRODUCER_ID_MARGIN: i64 = 1 << 32;
 /// And it has had fewer elections of one partition than this since its last note. Clients ignore an epoch that goes back.
 const LEADER_EPOCH_MARGIN: i32 = 1_000;
 /// The leader epochs of a read-only cluster are above those of all records that it will ever serve.
-pub(crate) const READ_ONLY_LEADER_EPOCH: i32 = 1 << 30;
+pub(super) const READ_ONLY_LEADER_EPOCH: i32 = 1 << 30;
 
 fn count(items: usize) -> i32 {
     i32::try_from(items).unwrap_or(i32::MAX)
@@ -168,28 +167,30 @@ fn restored<'a>(
     }
 }
 
-/// The topic as this cluster continues it. `found`: the offsets and the highest leader epoch of each partition.
+/// The topic as this cluster continues it. `found`: the offsets, the highest leader epoch and the valid ends of each partition.
 pub fn recovered_topic(
     image: &MetadataImage,
     properties: &BTreeMap<String, String>,
     broker_id: i32,
     topic: &CatalogTopic,
-    found: Vec<(Range<i64>, i32)>,
+    found: Vec<Recovered>,
 ) -> RestoredTopic {
     let default = |name: &str| config::topic_value(image, properties, Some(broker_id), &topic.name, name);
     let differing = topic.inherited.iter().filter(|(name, value)| default(name).as_deref() != Some(value));
     let settings =
         topic.settings.iter().chain(differing).map(|(name, value)| (name.as_str(), value.as_str()));
-    let leader_epoch =
-        found.iter().map(|(_, epoch)| *epoch).fold(0, i32::max).saturating_add(LEADER_EPOCH_MARGIN);
+    let leader_epoch = found
+        .iter()
+        .map(|partition| partition.leader_epoch)
+        .fold(0, i32::max)
+        .saturating_add(LEADER_EPOCH_MARGIN);
     let earlier =
         |last: &Recovered| last.earlier.clone().into_iter().chain([(last.leader_epoch, last.end_offset)]);
-    let partition = |index, (offsets, _): (Range<i64>, i32)| Recovered {
+    let partition = |index, found| Recovered {
         generation: topic.generation,
-        start_offset: offsets.start,
-        end_offset: offsets.end,
         leader_epoch,
         earlier: topic.recovered.get(&index).into_iter().flat_map(earlier).collect(),
+        ..found
     };
     let factor = topic.replication_factor.min(count(image.brokers().count()));
     RestoredTopic {

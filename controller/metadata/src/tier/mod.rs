@@ -17,12 +17,12 @@ use ottla_proto::metadata::{ConfigRecord, MetadataRecord, ResourceType};
 use ottla_proto::tier::Recovered;
 use uuid::Uuid;
 
-pub(crate) use self::catalog::{READ_ONLY_LEADER_EPOCH, is_being_deleted};
+pub(crate) use self::catalog::is_being_deleted;
 pub use self::catalog::{
     Restoration, catalog, read_only_topic, recovered_topic, restoration, restored_quotas, restored_settings,
 };
 use crate::decide::record;
-use crate::image::{MetadataImage, TopicId, TopicImage};
+use crate::image::{LeaderEpoch, MetadataImage, TopicId, TopicImage};
 use crate::internal_topics::{SCHEMAS, is_internal};
 
 /// The setting of a topic that turns tiered storage on.
@@ -71,10 +71,16 @@ pub fn tiered_topics(image: &MetadataImage) -> impl Iterator<Item = (&TopicImage
 
 /// In which generation this cluster has begun to own the store: 1, unless it has finished a recovery.
 pub fn owner_generation(image: &MetadataImage) -> u32 {
-    image
-        .config(ResourceType::Tier, OWNER)
-        .and_then(|owner| owner.get("generation")?.parse().ok())
-        .unwrap_or(1)
+    noted_generation(image).unwrap_or(1)
+}
+
+/// Whether this cluster has left its name in the store. From then on, an empty store is the wrong one.
+pub fn has_claimed_store(image: &MetadataImage) -> bool {
+    noted_generation(image).is_some()
+}
+
+fn noted_generation(image: &MetadataImage) -> Option<u32> {
+    image.config(ResourceType::Tier, OWNER)?.get("generation")?.parse().ok()
 }
 
 /// The resource whose names are the recovered partitions of a topic.
@@ -86,16 +92,32 @@ fn recovered_resource(id: TopicId) -> String {
 pub fn recovered(image: &MetadataImage, id: TopicId, partition: i32) -> Option<Recovered> {
     let mut numbers =
         image.config(ResourceType::Tier, &recovered_resource(id))?.get(&partition.to_string())?.split(' ');
-    let earlier = |pair: &str| {
-        let (leader_epoch, end_offset) = pair.split_once(':')?;
-        Some((leader_epoch.parse().ok()?, end_offset.parse().ok()?))
+    let all = numbers.clone();
+    let pairs = |separator: char| {
+        let pairs = all.clone().filter_map(|pair| pair.split_once(separator));
+        pairs
+            .filter_map(|(epoch, end_offset)| Some((epoch.parse().ok()?, end_offset.parse().ok()?)))
+            .collect()
     };
     Some(Recovered {
         generation: numbers.next()?.parse().ok()?,
         start_offset: numbers.next()?.parse().ok()?,
         end_offset: numbers.next()?.parse().ok()?,
         leader_epoch: numbers.next()?.parse().ok()?,
-        earlier: numbers.filter_map(earlier).collect(),
+        earlier: pairs(':'),
+        valid_ends: pairs('='),
+    })
+}
+
+/// The leader epoch of a topic's new partitions. A replaced cluster may add the same partition, and its epochs must be lower (T12).
+pub(crate) fn epoch_of_new_partitions(image: &MetadataImage, topic: &TopicImage) -> LeaderEpoch {
+    let first = topic.partitions.first().map_or(0, |first| first.leader_epoch.0);
+    let was_recovered =
+        image.config(ResourceType::Tier, TAKEN).is_some_and(|ids| ids.contains_key(&key(topic.id)));
+    LeaderEpoch(match first {
+        catalog::READ_ONLY_LEADER_EPOCH.. => catalog::READ_ONLY_LEADER_EPOCH,
+        _ if was_recovered => first,
+        _ => 0,
     })
 }
 
@@ -111,13 +133,17 @@ fn taken(image: &MetadataImage) -> impl Iterator<Item = Uuid> {
 /// The records that go with a topic of another cluster.
 pub(crate) fn topic_restored(id: TopicId, topic: &RestoredTopic) -> Vec<MetadataRecord> {
     let partitions = topic.recovered.iter().map(
-        |(partition, Recovered { generation, start_offset, end_offset, leader_epoch, earlier })| {
-            let earlier =
-                earlier.iter().map(|(epoch, end)| format!(" {epoch}:{end}")).collect::<Vec<_>>().concat();
+        |(
+            partition,
+            Recovered { generation, start_offset, end_offset, leader_epoch, earlier, valid_ends },
+        )| {
+            let earlier = earlier.iter().map(|(epoch, end)| format!(" {epoch}:{end}"));
+            let valid_ends = valid_ends.iter().map(|(epoch, end)| format!(" {epoch}={end}"));
+            let pairs = earlier.chain(valid_ends).collect::<Vec<_>>().concat();
             set(
                 &recovered_resource(id),
                 partition.to_string(),
-                Some(format!("{generation} {start_offset} {end_offset} {leader_epoch}{earlier}")),
+                Some(format!("{generation} {start_offset} {end_offset} {leader_epoch}{pairs}")),
             )
         },
     );
@@ -127,9 +153,9 @@ pub(crate) fn topic_restored(id: TopicId, topic: &RestoredTopic) -> Vec<Metadata
         .collect()
 }
 
-/// The record that ends a recovery.
+/// The record that ends a recovery, or notes that this cluster is the store's first owner.
 pub(crate) fn recovery_finished(image: &MetadataImage, generation: u32) -> Option<MetadataRecord> {
-    (generation > owner_generation(image))
+    (generation > noted_generation(image).unwrap_or(0))
         .then(|| set(OWNER, "generation".to_owned(), Some(generation.to_string())))
 }
 
