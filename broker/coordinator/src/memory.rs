@@ -60,9 +60,27 @@ pub(crate) fn of_group(id: &str) -> usize {
     GROUP_BYTES + of_id(id)
 }
 
-/// An offset that is committed for a partition of a topic.
-pub(crate) fn of_offset(topic: &str, metadata: &str) -> usize {
-    OFFSET_BYTES + topic.len() + metadata.len()
+/// An offset that a group has committed for a partition of a topic. Its record and its tombstone repeat the group's id.
+pub(crate) fn of_offset(group_id: &str, topic: &str, metadata: &str) -> usize {
+    OFFSET_BYTES + group_id.len() + topic.len() + metadata.len()
+}
+
+/// The number of partitions or tasks in a group's last target assignment. They count from the moment of the assignment, because members
+/// take them later without asking. Those of a member that left count until the next assignment, so the others can always take them over.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Reserved(pub(crate) usize);
+
+impl Reserved {
+    /// Bytes for those that no member has. `owned`: how many the members have.
+    pub(crate) fn unused_bytes(self, owned: usize) -> usize {
+        self.0.saturating_sub(owned) * ASSIGNED_BYTES
+    }
+
+    /// Whether there is memory for a target with `wanted` partitions or tasks. What members still have of earlier targets needs room too:
+    /// otherwise they could collect one target after the other.
+    pub(crate) fn has_room(self, wanted: usize, owned: usize, left_bytes: usize) -> bool {
+        wanted.saturating_sub(self.0) + owned.saturating_sub(self.0) <= left_bytes / ASSIGNED_BYTES
+    }
 }
 
 /// Refuses what a member tells if that needs more memory than is left. `before`: what it has told until now, if it is a member;
@@ -78,6 +96,11 @@ pub(crate) fn check(
     if after.saturating_sub(before) <= left {
         return Ok(());
     }
+    Err(used_up())
+}
+
+/// What a new member hears if there is no memory for it.
+pub(crate) fn used_up() -> Refusal {
     let message = "The coordinator has no memory left for group members (ottla.group.memory.bytes).";
-    Err(Refusal::new(ErrorCode::CoordinatorNotAvailable, message))
+    Refusal::new(ErrorCode::CoordinatorNotAvailable, message)
 }

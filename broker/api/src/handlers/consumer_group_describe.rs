@@ -6,6 +6,7 @@ use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
 
 use super::authorization::Operation;
+use super::groups::ResponseBudget;
 use super::lists::each_once;
 use super::{Answer, Call, Client, Dispatcher};
 
@@ -19,12 +20,13 @@ pub(super) fn handle(
     let context = &dispatcher.context;
     let is_served = context.image.current().feature_level(GROUP_VERSION) > 0;
     let access = context.access(&call);
+    let mut budget = ResponseBudget::default();
     let groups = request.group_ids.into_iter().map(|group_id| {
         if !is_served {
             return ConsumerGroupDescription::refused(group_id, ErrorCode::UnsupportedVersion);
         }
         let described = access.group(Operation::Describe, &group_id).and_then(|()| {
-            context.groups.query(&group_id, |machine| machine.describe_consumer_group(&group_id))
+            budget.describe(&context.groups, &group_id, |machine| machine.describe_consumer_group(&group_id))
         });
         let mut group = match described {
             Ok(description) => description.into_response(group_id),

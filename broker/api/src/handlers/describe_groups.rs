@@ -4,6 +4,7 @@ use ottla_wire::messages::describe_groups_response::Group;
 use ottla_wire::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
 
 use super::authorization::{OPERATIONS_OMITTED, Operation};
+use super::groups::ResponseBudget;
 use super::lists::each_once;
 use super::{Answer, Call, Client, Dispatcher};
 
@@ -16,12 +17,13 @@ pub(super) fn handle(
     each_once(&mut request.groups, Clone::clone);
     let access = dispatcher.context.access(&call);
     let with_operations = request.include_authorized_operations;
+    let mut budget = ResponseBudget::default();
     let groups = request
         .groups
         .into_iter()
         .map(|group_id| {
             let described = access.group(Operation::Describe, &group_id).and_then(|()| {
-                dispatcher.context.groups.query(&group_id, |machine| machine.describe(&group_id))
+                budget.describe(&dispatcher.context.groups, &group_id, |machine| machine.describe(&group_id))
             });
             match described {
                 Ok(description) => Group {

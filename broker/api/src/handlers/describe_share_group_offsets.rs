@@ -15,6 +15,7 @@ use ottla_wire::text::Text;
 use uuid::Uuid;
 
 use super::authorization::{Access, Operation};
+use super::groups::{PARTITION_BYTES, ResponseBudget};
 use super::lists::{partitions_together, together};
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
@@ -38,8 +39,9 @@ pub(super) fn handle(
     });
     call.waiting(async move {
         let mut groups = Vec::with_capacity(asked.len());
+        let mut budget = ResponseBudget::default();
         for (group_id, asked) in asked {
-            groups.push(match describe(&context, &context.access(&at), asked).await {
+            groups.push(match describe(&context, &context.access(&at), asked, &mut budget).await {
                 Ok(topics) => Group { group_id, topics, ..Default::default() },
                 Err(refusal) => Group {
                     group_id,
@@ -53,8 +55,14 @@ pub(super) fn handle(
     })
 }
 
-async fn describe(context: &BrokerContext, access: &Access, asked: Asked) -> Result<Vec<Topic>, Refusal> {
+async fn describe(
+    context: &BrokerContext,
+    access: &Access,
+    asked: Asked,
+    budget: &mut ResponseBudget,
+) -> Result<Vec<Topic>, Refusal> {
     access.group(Operation::Describe, &asked.group_id).map_err(Refusal::from_code)?;
+    budget.check().map_err(Refusal::from_code)?;
     let found =
         context.groups.query(&asked.group_id, |machine| Ok(machine.share_partitions(&asked.group_id)));
     let (kept, _, _) = found.map_err(Refusal::from_code)??;
@@ -77,6 +85,7 @@ async fn describe(context: &BrokerContext, access: &Access, asked: Asked) -> Res
     };
     let mut topics = Vec::with_capacity(wanted.len());
     for (name, numbers) in wanted {
+        budget.spend(name.len() + numbers.len() * PARTITION_BYTES);
         let known = match (access.topic(Operation::Describe, &name), image.topic_by_name(&name)) {
             (Err(code), _) => Err(code),
             (Ok(()), None) => Err(ErrorCode::UnknownTopicOrPartition),

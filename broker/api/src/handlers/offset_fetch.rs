@@ -12,6 +12,7 @@ use ottla_wire::text::Text;
 use uuid::Uuid;
 
 use super::authorization::{Access, Operation};
+use super::groups::{PARTITION_BYTES, ResponseBudget};
 use super::lists::{partitions_together, together};
 use super::{Answer, Call, Client, Dispatcher};
 
@@ -32,9 +33,13 @@ pub(super) fn handle(
     call: Call,
     request: OffsetFetchRequest,
 ) -> Answer {
-    let asker = Asker { groups: &dispatcher.context.groups, access: dispatcher.context.access(&call) };
+    let mut asker = Asker {
+        groups: &dispatcher.context.groups,
+        access: dispatcher.context.access(&call),
+        budget: ResponseBudget::default(),
+    };
     if call.version < GROUPS_FROM {
-        return call.ready(&single(&asker, call.version, request));
+        return call.ready(&single(&mut asker, call.version, request));
     }
     let image = dispatcher.context.image.current();
     let require_stable = request.require_stable;
@@ -46,12 +51,12 @@ pub(super) fn handle(
     });
     let groups = groups
         .into_values()
-        .map(|asked| one_of_many(&asker, &image, call.version, asked, require_stable))
+        .map(|asked| one_of_many(&mut asker, &image, call.version, asked, require_stable))
         .collect();
     call.ready(&OffsetFetchResponse { groups, ..Default::default() })
 }
 
-fn single(asker: &Asker<'_>, version: i16, request: OffsetFetchRequest) -> OffsetFetchResponse {
+fn single(asker: &mut Asker<'_>, version: i16, request: OffsetFetchRequest) -> OffsetFetchResponse {
     let mut asked: Option<Vec<(Text, Vec<i32>)>> = request.topics.map(|topics| {
         let topics = topics.into_iter().map(|topic| (topic.name, topic.partition_indexes));
         partitions_together(topics).into_iter().collect()
@@ -91,7 +96,7 @@ fn refused(asked: Vec<(Text, Vec<i32>)>, error: ErrorCode) -> Vec<Topic> {
 }
 
 fn one_of_many(
-    asker: &Asker<'_>,
+    asker: &mut Asker<'_>,
     image: &MetadataImage,
     version: i16,
     asked: Asked,
@@ -149,6 +154,7 @@ fn no_offsets(name: Text, topic_id: Uuid, partitions: Vec<i32>, error: ErrorCode
 struct Asker<'a> {
     groups: &'a GroupService,
     access: Access,
+    budget: ResponseBudget,
 }
 
 /// The partitions asked for of a topic that the client may not see, and what it is told.
@@ -161,13 +167,14 @@ impl Asker<'_> {
     /// The offsets of a group as far as the client may see them: what it asks for by name and may not see is taken out and told,
     /// what it does not ask for by name is left out.
     fn fetch(
-        &self,
+        &mut self,
         group_id: &Text,
         topics: &mut Option<Vec<(Text, Vec<i32>)>>,
         reader: Option<Reader<'_>>,
         require_stable: bool,
     ) -> Result<(Vec<FetchedTopic>, Vec<Hidden>), ErrorCode> {
         self.access.group(Operation::Describe, group_id)?;
+        self.budget.check()?;
         let hidden = topics.as_mut().map_or_else(Vec::new, |topics| {
             self.access.take_refused(topics, |access, (name, _)| access.topic(Operation::Describe, name))
         });
@@ -177,6 +184,10 @@ impl Asker<'_> {
             }
             machine.fetch_offsets(group_id, topics.as_deref(), require_stable)
         })?;
+        for topic in &found {
+            let partitions = topic.partitions.iter().map(|offset| PARTITION_BYTES + offset.metadata.len());
+            self.budget.spend(topic.topic.len() + partitions.sum::<usize>());
+        }
         if topics.is_none() && self.access.is_bound() {
             found.retain(|topic| self.access.sees_topic(Operation::Describe, &topic.topic));
         }

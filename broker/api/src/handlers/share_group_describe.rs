@@ -7,6 +7,7 @@ use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
 
 use super::authorization::Operation;
+use super::groups::ResponseBudget;
 use super::lists::each_once;
 use super::{Answer, Call, Client, Dispatcher};
 
@@ -20,6 +21,7 @@ pub(super) fn handle(
     let context = &dispatcher.context;
     let is_served = context.image.current().feature_level(SHARE_VERSION) > 0;
     let access = context.access(&call);
+    let mut budget = ResponseBudget::default();
     let groups = request.group_ids.into_iter().map(|group_id| {
         let refused = |group_id, code| ShareGroupDescription::refused(group_id, &Refusal::from_code(code));
         if !is_served {
@@ -28,8 +30,8 @@ pub(super) fn handle(
         if let Err(code) = access.group(Operation::Describe, &group_id) {
             return refused(group_id, code);
         }
-        let described =
-            context.groups.query(&group_id, |machine| Ok(machine.describe_share_group(&group_id)));
+        let described = budget
+            .describe(&context.groups, &group_id, |machine| Ok(machine.describe_share_group(&group_id)));
         let mut group = match described {
             Ok(Ok(description)) => description.into_response(group_id),
             Ok(Err(refusal)) => return ShareGroupDescription::refused(group_id, &refusal),

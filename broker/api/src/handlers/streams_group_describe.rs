@@ -5,6 +5,7 @@ use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
 
 use super::authorization::Operation;
+use super::groups::ResponseBudget;
 use super::lists::each_once;
 use super::streams_group_heartbeat::is_served;
 use super::{Answer, Call, Client, Dispatcher};
@@ -22,12 +23,13 @@ pub(super) fn handle(
     let context = &dispatcher.context;
     let is_served = is_served(context);
     let access = context.access(&call);
+    let mut budget = ResponseBudget::default();
     let groups = request.group_ids.into_iter().map(|group_id| {
         if !is_served {
             return StreamsGroupDescription::refused(group_id, ErrorCode::UnsupportedVersion);
         }
         let described = access.group(Operation::Describe, &group_id).and_then(|()| {
-            context.groups.query(&group_id, |machine| machine.describe_streams_group(&group_id))
+            budget.describe(&context.groups, &group_id, |machine| machine.describe_streams_group(&group_id))
         });
         let mut group = match described {
             Ok(description) => description.into_response(group_id),

@@ -117,7 +117,7 @@ pub(crate) fn decide(
     } else {
         let owned = command.owned.as_ref();
         let update = Update { member_id: &member_id, former_id, member, metadata, owned };
-        let Updated { records, member } = update::decide(group, context, update);
+        let Updated { records, member } = update::decide(group, context, update)?;
         (records, Some(member.current))
     };
     let nothing = CurrentAssignment::default();

@@ -145,7 +145,7 @@ pub struct ResolvedRegex {
 }
 
 impl ResolvedRegex {
-    fn memory_bytes(&self, regex: &Text) -> usize {
+    pub(crate) fn memory_bytes(&self, regex: &Text) -> usize {
         memory::of_all(self.topics.iter().chain([regex]))
     }
 }
@@ -289,6 +289,16 @@ impl ConsumerGroup {
         self.members.len() * memory::MEMBER_BYTES
             + self.owners.len() * memory::ASSIGNED_BYTES
             + self.told_bytes
+    }
+
+    /// How many partitions the members have.
+    pub(crate) fn owned_count(&self) -> usize {
+        self.owners.len()
+    }
+
+    /// How many partitions the members shall have.
+    pub(crate) fn targeted(&self) -> memory::Reserved {
+        memory::Reserved(self.targets.values().flat_map(BTreeMap::values).map(BTreeSet::len).sum())
     }
 
     /// Whether a member subscribes to the topic, by name or pattern.

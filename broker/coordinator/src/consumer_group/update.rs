@@ -5,17 +5,23 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 use uuid::Uuid;
 
 use super::assignor::{self, Assigning, AssigningMember};
-use super::command::PatternMatches;
+use super::command::{PatternMatches, Refusal};
 use super::config::{ConsumerGroupConfig, GroupOverrides};
 use super::reconcile::Reconciliation;
 use super::state::{
     ConsumerGroup, ConsumerMember, ConsumerRecord, MemberMetadata, Partitions, ResolvedRegex,
 };
 use super::view::{TopicsView, metadata_hash};
+use crate::memory::{self, Reserved};
+
+/// The topics of each member, added up, in a group whose members have different subscriptions. The assignors then look at each of these
+/// pairs, and the other groups of the coordinator wait.
+const SUBSCRIBED_PAIRS_MAX: usize = 2_500_000;
 
 /// What decisions go by beside the group.
 #[derive(Debug, Clone, Copy)]
@@ -31,6 +37,8 @@ pub(crate) struct Context<'a> {
     pub(crate) refresh_regexes: bool,
     /// Bytes that members may need beside what they need now.
     pub(crate) memory_left: usize,
+    /// The partitions that count already.
+    pub(crate) reserved: Reserved,
     /// What the caller has worked out for this request.
     pub(crate) matches: Option<&'a PatternMatches>,
 }
@@ -75,9 +83,23 @@ pub(crate) fn member_tombstones(member_id: &Text) -> [ConsumerRecord; 3] {
     ]
 }
 
-/// Decides an update.
-pub(crate) fn decide(group: &ConsumerGroup, context: &Context<'_>, update: Update<'_>) -> Updated {
-    Draft { group, context, update: &update, records: Vec::new(), regexes: BTreeMap::new() }.decide()
+/// Decides an update. If the group cannot get a new target within the limits, it keeps the old one and refuses new members.
+pub(crate) fn decide(
+    group: &ConsumerGroup,
+    context: &Context<'_>,
+    update: Update<'_>,
+) -> Result<Updated, Refusal> {
+    let memory_left = context.memory_left;
+    Draft {
+        group,
+        context,
+        update: &update,
+        records: Vec::new(),
+        regexes: BTreeMap::new(),
+        memory_left,
+        refusal: None,
+    }
+    .decide()
 }
 
 /// Names and pattern.
@@ -90,10 +112,14 @@ struct Draft<'a> {
     records: Vec<ConsumerRecord>,
     /// What patterns match, if that is new.
     regexes: BTreeMap<Text, ResolvedRegex>,
+    /// Bytes that are left after these.
+    memory_left: usize,
+    /// Why something was left as it is.
+    refusal: Option<Refusal>,
 }
 
 impl<'a> Draft<'a> {
-    fn decide(mut self) -> Updated {
+    fn decide(mut self) -> Result<Updated, Refusal> {
         let before = self.update.member.cloned().unwrap_or_default();
         let metadata = self.update.metadata.clone().unwrap_or_else(|| before.metadata.clone());
         self.replace_former();
@@ -108,6 +134,9 @@ impl<'a> Draft<'a> {
         let epoch = self.next_epoch(assigns_anew, &metadata);
         let mut member = ConsumerMember { metadata, current: before.current.clone() };
         let (target_epoch, target) = self.next_target(epoch, &member);
+        if let Some(refusal) = self.refusal.take().filter(|_| self.update.member.is_none()) {
+            return Err(refusal);
+        }
         let reconciliation = Reconciliation {
             group: self.group,
             member_id: self.update.member_id,
@@ -122,7 +151,7 @@ impl<'a> Draft<'a> {
             let current = Some(member.current.clone());
             self.records.push(ConsumerRecord::Current(self.update.member_id.clone(), current));
         }
-        Updated { records: self.records, member }
+        Ok(Updated { records: self.records, member })
     }
 
     /// The new member takes the former one's target over.
@@ -168,6 +197,13 @@ impl<'a> Draft<'a> {
             };
             let known = self.group.regexes().get(&pattern);
             if known.is_none_or(|known| known.topics != resolved.topics) {
+                let known_bytes = known.map_or(0, |known| known.memory_bytes(&pattern));
+                let more_bytes = resolved.memory_bytes(&pattern).saturating_sub(known_bytes);
+                if more_bytes > self.memory_left {
+                    self.refusal = Some(memory::used_up());
+                    continue;
+                }
+                self.memory_left -= more_bytes;
                 self.records.push(ConsumerRecord::Regex(pattern.clone(), Some(resolved.clone())));
                 self.regexes.insert(pattern, resolved);
             }
@@ -218,7 +254,16 @@ impl<'a> Draft<'a> {
         if epoch <= self.group.target_epoch || !self.may_assign() {
             return (self.group.target_epoch, known);
         }
-        let mut targets = self.assign(member);
+        let mut targets = match self.assign(member) {
+            Ok(targets) => targets,
+            Err(refusal) => {
+                self.refusal = Some(refusal);
+                // The next attempt waits for the assignment interval.
+                let attempt = (self.group.target_epoch, self.context.wall_ms);
+                self.records.push(ConsumerRecord::TargetEpoch(Some(attempt)));
+                return (self.group.target_epoch, known);
+            }
+        };
         let mine = targets.get(self.update.member_id).cloned().unwrap_or_default();
         for (member_id, target) in &mut targets {
             let is_mine = member_id == self.update.member_id;
@@ -242,7 +287,7 @@ impl<'a> Draft<'a> {
         alone || interval_is_over(self.group, self.context)
     }
 
-    fn assign(&self, member: &ConsumerMember) -> BTreeMap<Text, Partitions> {
+    fn assign(&self, member: &ConsumerMember) -> Result<BTreeMap<Text, Partitions>, Refusal> {
         let mut assigning = Assigning::default();
         let mut shared: BTreeMap<Subscription<'_>, Arc<[Uuid]>> = BTreeMap::new();
         let former = self.update.former_id.unwrap_or(self.update.member_id);
@@ -252,6 +297,7 @@ impl<'a> Draft<'a> {
             .iter()
             .filter(|(member_id, _)| *member_id != self.update.member_id && *member_id != former)
             .map(|(member_id, member)| (member_id, &**member, member_id));
+        self.check_pairs(&member.metadata, others.clone().map(|(_, other, _)| &other.metadata))?;
         for (member_id, member, target) in others.chain([(self.update.member_id, member, former)]) {
             let metadata = &member.metadata;
             let topics = shared
@@ -264,8 +310,31 @@ impl<'a> Draft<'a> {
             };
             assigning.members.insert(member_id.clone(), assigning_member);
         }
+        let wanted = assigning.partitions.values().map(|count| usize::try_from(*count).unwrap_or(0)).sum();
+        if !self.context.reserved.has_room(wanted, self.group.owned_count(), self.memory_left) {
+            return Err(memory::used_up());
+        }
         let assignor = self.assignor(&member.metadata);
-        assignor::assign(&assignor, &assigning)
+        Ok(assignor::assign(&assignor, &assigning))
+    }
+
+    /// See [`SUBSCRIBED_PAIRS_MAX`].
+    fn check_pairs<'m>(
+        &self,
+        own: &'m MemberMetadata,
+        mut others: impl Iterator<Item = &'m MemberMetadata> + Clone,
+    ) -> Result<(), Refusal> {
+        let count = |metadata: &MemberMetadata| {
+            let matches = metadata.pattern().and_then(|pattern| self.matches_of(pattern));
+            metadata.topics.len() + matches.map_or(0, BTreeSet::len)
+        };
+        if others.clone().chain([own]).map(count).sum::<usize>() <= SUBSCRIBED_PAIRS_MAX
+            || others.all(|other| other.topics == own.topics && other.pattern() == own.pattern())
+        {
+            return Ok(());
+        }
+        let message = "The group has too many members and topics for different subscriptions. Give all members the same one.";
+        Err(Refusal::new(ErrorCode::CoordinatorNotAvailable, message))
     }
 
     fn topics_of(&self, metadata: &MemberMetadata, partitions: &mut BTreeMap<Uuid, i32>) -> Arc<[Uuid]> {

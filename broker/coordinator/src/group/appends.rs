@@ -29,6 +29,8 @@ pub(super) struct PendingAppend {
     pub(super) ahead: Vec<CoordinatorRecord>,
     /// Answers that changed nothing themselves, but tell what this append makes true.
     pub(super) followers: Vec<(RequestToken, Reply)>,
+    /// Its part of the tombstones on their way.
+    pub(super) tombstones_bytes: usize,
 }
 
 /// What follows from an append's fate.
@@ -61,6 +63,12 @@ impl Turn<'_> {
         self.machinery.tickets += 1;
         let ticket = Ticket(self.machinery.tickets);
         group.appends_in_flight += 1;
+        // A tombstone that came after this append would delete a newer offset.
+        if let Some(waiting) = self.machinery.tombstones.waiting.get_mut(&group.id) {
+            for partition in &partitions {
+                waiting.remove(partition);
+            }
+        }
         for partition in &partitions {
             let ways = group.in_flight.entry(partition.clone()).or_default();
             ways.all += 1;
@@ -73,6 +81,7 @@ impl Turn<'_> {
             then,
             ahead: Vec::new(),
             followers: Vec::new(),
+            tombstones_bytes: 0,
         };
         self.machinery.pending.insert(ticket, pending);
         self.effects.appends.push(Append { ticket, records, transaction });
@@ -175,6 +184,8 @@ impl GroupCoordinator {
                 }
             }
         }
+        self.machinery.tombstones.in_flight_bytes -= pending.tombstones_bytes;
+        self.append_waiting_tombstones(now, effects);
         self.drop_if_gone(&pending.group);
         self.weigh(&pending.group, effects);
         self.tick(now, effects);

@@ -112,9 +112,11 @@ impl Turn<'_> {
             metadata: is_changed.then_some(metadata),
             owned: Some(&owned),
         };
-        let Updated { records: decided, member } = self.with_context(&group.id, Some(consumer), |context| {
-            update::decide(&consumer.group, context, update)
-        });
+        let Updated { records: decided, member } = self
+            .with_context(&group.id, Some(consumer), |context| {
+                update::decide(&consumer.group, context, update)
+            })
+            .map_err(|refusal| refusal.error)?;
         let records = encode(&group.id, &decided).map_err(|_| ErrorCode::UnknownServerError)?;
         self.apply_decided(group, &decided, None, true);
         if let Some(former_id) = former_id {

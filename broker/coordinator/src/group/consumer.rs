@@ -23,6 +23,7 @@ use crate::consumer_group::{
     Assigned, ConsumerGroup, ConsumerHeartbeat, ConsumerHeartbeatReply, ConsumerMember, ConsumerRecord,
     GroupOverrides, JOIN_EPOCH, Refusal, TopicsView, leave,
 };
+use crate::memory::Reserved;
 use crate::streams_group::{StreamsGroup, StreamsRecord};
 
 /// Where a record of the group's log stands that is applied before its offset is known. Only offset commits carry one.
@@ -43,11 +44,18 @@ pub(crate) struct LiveConsumer {
     resolved: Option<(i64, u64)>,
     /// The last append about it.
     last_append: Option<Ticket>,
+    reserved: Reserved,
 }
 
 impl LiveConsumer {
     pub(crate) fn new(group: ConsumerGroup) -> Self {
-        Self { group, timers: BTreeMap::new(), looked_at: None, resolved: None, last_append: None }
+        let reserved = group.targeted();
+        Self { group, timers: BTreeMap::new(), looked_at: None, resolved: None, last_append: None, reserved }
+    }
+
+    /// See [`crate::memory`].
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.group.memory_bytes() + self.reserved.unused_bytes(self.group.owned_count())
     }
 
     /// The records that take it out of the log.
@@ -390,6 +398,7 @@ impl Turn<'_> {
             look_at_topics: consumer.is_none_or(|consumer| consumer.looked_at != Some(topics.version())),
             refresh_regexes: false,
             memory_left: self.machinery.memory_left(),
+            reserved: consumer.map(|consumer| consumer.reserved).unwrap_or_default(),
             matches: None,
         })
     }
@@ -457,12 +466,16 @@ impl Turn<'_> {
     ) {
         let version = self.machinery.topics.version();
         let Some(consumer) = &mut group.consumer else { return };
+        let target_epoch = consumer.group.target_epoch;
         let mut moved = BTreeSet::new();
         for record in decided {
             if let ConsumerRecord::Current(member_id, Some(_)) = record {
                 moved.insert(member_id.clone());
             }
             consumer.group.apply(record.clone());
+        }
+        if consumer.group.target_epoch != target_epoch || consumer.group.members().is_empty() {
+            consumer.reserved = consumer.group.targeted();
         }
         if looked {
             consumer.looked_at = Some(version);

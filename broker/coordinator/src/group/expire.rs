@@ -10,13 +10,13 @@
 //! It does not expire while the group rebalances, while members subscribe to the topic (or may subscribe to it), while a group of
 //! another type than consumer has members, or while a commit of the partition is being written or belongs to an open transaction.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 
-use super::command::{CoordinatorRecord, Effects, Now, Reply, RequestToken};
+use super::command::{CoordinatorRecord, Effects, Now, Reply, RequestToken, Ticket};
 use super::member::{CONSUMER_PROTOCOL_TYPE, LiveGroup};
 use super::records;
 use super::state::{CommittedOffset, DurableGroup, TopicPartition};
@@ -25,6 +25,20 @@ use crate::consumer_group::TopicsView;
 
 /// Tombstones in one batch: what a group has may not fit one batch of the log.
 const TOMBSTONES_PER_APPEND_MAX: usize = 1_000;
+/// Likewise for their bytes: each repeats the id of the group.
+const TOMBSTONES_PER_APPEND_BYTES_MAX: usize = 512 << 10;
+/// Bytes of tombstones on their way to the log. The others wait: a deleted topic can have offsets in every group.
+pub(super) const TOMBSTONES_IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
+/// Bytes of a tombstone beside its texts.
+const TOMBSTONE_BYTES: usize = 32;
+
+/// The tombstones of offsets that are not committed yet. After a failover, the next leader finds these offsets again.
+#[derive(Debug, Default)]
+pub(super) struct Tombstones {
+    /// Partitions whose tombstones are not built yet, by group. Clients no longer get their offsets.
+    pub(super) waiting: BTreeMap<Text, BTreeSet<TopicPartition>>,
+    pub(super) in_flight_bytes: usize,
+}
 
 impl GroupCoordinator {
     pub(super) fn delete_group(
@@ -34,12 +48,17 @@ impl GroupCoordinator {
         group_id: &Text,
         effects: &mut Effects,
     ) {
-        let covered = covered(self.durable.group(group_id), |_| true);
+        let mut covered = covered(self.durable.group(group_id), |_| true);
         let found = self.with_group(now, effects, group_id, |turn, group| {
-            if group.is_empty() {
+            if !group.is_empty() {
+                turn.reply(token, Reply::DeleteGroup(ErrorCode::NonEmptyGroup));
+            } else if tombstones_bytes(group_id, &covered) <= TOMBSTONES_IN_FLIGHT_BYTES_MAX {
                 turn.delete_group(group, covered, Some(token));
             } else {
-                turn.reply(token, Reply::DeleteGroup(ErrorCode::NonEmptyGroup));
+                // The client tries again. One offset stays, so that it still finds the group.
+                covered.pop_last();
+                turn.forget_offsets(group, covered);
+                turn.reply(token, Reply::DeleteGroup(ErrorCode::CoordinatorLoadInProgress));
             }
         });
         if found.is_none() {
@@ -58,7 +77,7 @@ impl GroupCoordinator {
             let deleted = |partition: &TopicPartition| topics.contains(&partition.topic);
             let mut partitions = covered(self.durable.group(id), deleted);
             partitions.extend(group.in_flight.keys().filter(|partition| deleted(partition)).cloned());
-            turn.append_tombstones(group, partitions);
+            turn.forget_offsets(group, partitions);
         }
     }
 
@@ -80,7 +99,7 @@ impl GroupCoordinator {
             let in_flight = group.in_flight.keys();
             partitions
                 .extend(in_flight.filter(|partition| topics.by_name(&partition.topic).is_none()).cloned());
-            turn.append_tombstones(group, partitions);
+            turn.forget_offsets(group, partitions);
         }
     }
 
@@ -109,10 +128,26 @@ impl GroupCoordinator {
                 && expired.len() == durable.offsets.len()
                 && durable.pending.is_empty()
                 && group.appends_in_flight == 0;
-            if nothing_left && group.is_empty() && group.pending_members.is_empty() {
+            // Otherwise the offsets go first, and the group with the next check.
+            let fits = expired.is_empty()
+                || turn.machinery.tombstones.in_flight_bytes + tombstones_bytes(id, &expired)
+                    <= TOMBSTONES_IN_FLIGHT_BYTES_MAX;
+            if nothing_left && fits && group.is_empty() && group.pending_members.is_empty() {
                 turn.delete_group(group, expired, None);
             } else {
-                turn.append_tombstones(group, expired);
+                turn.forget_offsets(group, expired);
+            }
+        }
+    }
+
+    /// Appends the tombstones that there is room for now.
+    pub(super) fn append_waiting_tombstones(&mut self, now: Now, effects: &mut Effects) {
+        let mut turn = Turn { now, config: &self.config, machinery: &mut self.machinery, effects };
+        while turn.machinery.tombstones.in_flight_bytes < TOMBSTONES_IN_FLIGHT_BYTES_MAX
+            && let Some((id, partitions)) = turn.machinery.tombstones.waiting.pop_first()
+        {
+            if let Some(group) = self.groups.get_mut(&id) {
+                turn.forget_offsets(group, partitions);
             }
         }
     }
@@ -139,19 +174,47 @@ impl Turn<'_> {
             self.machinery.timers.cancel(&mut deadline, || group.session_key(&member_id));
         }
         // The group's own record goes last: a deletion cut short by a failure leaves a group that can be deleted again.
-        self.append_tombstones(group, partitions);
+        while !partitions.is_empty() {
+            self.append_tombstones(group, &mut partitions);
+        }
         self.append(group, records, Vec::new(), None, Then::Deleted(token));
         group.transition(GroupState::Dead, self.now.wall_ms);
     }
 
-    fn append_tombstones(&mut self, group: &mut LiveGroup, partitions: BTreeSet<TopicPartition>) {
-        let partitions: Vec<TopicPartition> = partitions.into_iter().collect();
-        for chunk in partitions.chunks(TOMBSTONES_PER_APPEND_MAX) {
-            let tombstone = |partition: &TopicPartition| records::offset_tombstone(&group.id, partition).ok();
-            let tombstones: Vec<CoordinatorRecord> = chunk.iter().filter_map(tombstone).collect();
-            self.append(group, tombstones, chunk.to_vec(), None, Then::Nothing);
+    /// Appends as many tombstones as there is room for; the others wait.
+    fn forget_offsets(&mut self, group: &mut LiveGroup, mut partitions: BTreeSet<TopicPartition>) {
+        while !partitions.is_empty()
+            && self.machinery.tombstones.in_flight_bytes < TOMBSTONES_IN_FLIGHT_BYTES_MAX
+        {
+            self.append_tombstones(group, &mut partitions);
+        }
+        if !partitions.is_empty() {
+            self.machinery.tombstones.waiting.entry(group.id.clone()).or_default().append(&mut partitions);
         }
     }
+
+    /// Takes the first partitions out and appends their tombstones as one batch.
+    fn append_tombstones(&mut self, group: &mut LiveGroup, partitions: &mut BTreeSet<TopicPartition>) {
+        let (mut chunk, mut bytes) = (Vec::new(), 0);
+        while chunk.len() < TOMBSTONES_PER_APPEND_MAX
+            && bytes < TOMBSTONES_PER_APPEND_BYTES_MAX
+            && let Some(partition) = partitions.pop_first()
+        {
+            bytes += tombstones_bytes(&group.id, [&partition]);
+            chunk.push(partition);
+        }
+        let tombstone = |partition: &TopicPartition| records::offset_tombstone(&group.id, partition).ok();
+        let tombstones: Vec<CoordinatorRecord> = chunk.iter().filter_map(tombstone).collect();
+        self.append(group, tombstones, chunk, None, Then::Nothing);
+        if let Some(pending) = self.machinery.pending.get_mut(&Ticket(self.machinery.tickets)) {
+            pending.tombstones_bytes = bytes;
+            self.machinery.tombstones.in_flight_bytes += bytes;
+        }
+    }
+}
+
+fn tombstones_bytes<'a>(group_id: &str, partitions: impl IntoIterator<Item = &'a TopicPartition>) -> usize {
+    partitions.into_iter().map(|partition| TOMBSTONE_BYTES + group_id.len() + partition.topic.len()).sum()
 }
 
 /// Whether an offset was committed for a topic that was deleted; there may be another one of the name by now. The topics are never older than

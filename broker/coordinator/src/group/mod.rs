@@ -74,6 +74,7 @@ pub use share::{ShareGroupDescription, ShareMemberDescription};
 pub use state::{CommittedOffset, DurableGroup, DurableState, GroupMetadata, StoredMember, TopicPartition};
 
 use appends::{PendingAppend, Then};
+use expire::Tombstones;
 use member::LiveGroup;
 use timers::{TimerKey, TimerKind, Timers};
 
@@ -159,6 +160,7 @@ struct Machinery {
     timers: Timers,
     pending: BTreeMap<Ticket, PendingAppend>,
     tickets: u64,
+    tombstones: Tombstones,
     /// The topics there are.
     topics: Arc<TopicsView>,
     /// Whether they have been told: a group that took none for all would take everything from its members.
@@ -229,6 +231,11 @@ impl GroupCoordinator {
         self.offsets_bytes_left = bytes;
     }
 
+    /// Estimated memory for the members of a group. Their description has about that size at most.
+    pub fn members_bytes(&self, group_id: &str) -> usize {
+        self.groups.get(group_id).map_or(0, LiveGroup::memory_bytes)
+    }
+
     /// One committed record of the log; `producer_id` is given for records of transactional batches.
     pub fn apply(
         &mut self,
@@ -252,6 +259,7 @@ impl GroupCoordinator {
         self.groups.clear();
         self.machinery.timers.clear();
         self.machinery.pending.clear();
+        self.machinery.tombstones = Tombstones::default();
         for (id, durable) in self.durable.groups() {
             self.groups.insert(id.clone(), LiveGroup::from_durable(id.clone(), durable));
         }
@@ -275,6 +283,7 @@ impl GroupCoordinator {
     /// be committed; then they come back through `apply`.
     pub fn resign(&mut self, effects: &mut Effects) {
         self.leading = false;
+        self.machinery.tombstones = Tombstones::default();
         let error = ErrorCode::NotCoordinator;
         for (_, pending) in std::mem::take(&mut self.machinery.pending) {
             let followers = pending.followers.into_iter();

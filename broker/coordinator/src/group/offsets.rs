@@ -73,7 +73,7 @@ impl GroupCoordinator {
     /// Marks the offsets that there is no memory left for. Partitions that have a committed offset can always commit the next one.
     fn refuse_without_memory(&self, command: &mut OffsetCommit) {
         let needed = |topic: &Text, offset: &OffsetToCommit| {
-            memory::of_offset(topic, offset.metadata.as_deref().unwrap_or_default())
+            memory::of_offset(&command.group_id, topic, offset.metadata.as_deref().unwrap_or_default())
         };
         let group = self.durable.group(&command.group_id);
         let for_group = if group.is_some() { 0 } else { memory::of_group(&command.group_id) };
@@ -88,7 +88,7 @@ impl GroupCoordinator {
         // known: otherwise many producers could each store one.
         let known = |key: &TopicPartition| {
             let group = group?;
-            let committed = group.offsets.get(key)?.memory_bytes(key);
+            let committed = group.offsets.get(key)?.memory_bytes(&command.group_id, key);
             let others = group.pending.get(key).into_iter().flatten().any(|id| Some(*id) != producer_id);
             (producer_id.is_none() || !others).then_some(committed)
         };
@@ -145,8 +145,10 @@ impl GroupCoordinator {
                     .is_some_and(|ways| ways.transactional > 0)
         };
         let Machinery { topics: known, topics_known, .. } = &self.machinery;
+        let forgotten = self.machinery.tombstones.waiting.get(group_id);
         let counts = |key: &TopicPartition, committed: &CommittedOffset| {
-            !topics_known || !is_of_deleted_topic(known, key, committed)
+            (!topics_known || !is_of_deleted_topic(known, key, committed))
+                && forgotten.is_none_or(|forgotten| !forgotten.contains(key))
         };
         let one = |topic: &Text, partition: i32| {
             let key = TopicPartition { topic: topic.clone(), partition };

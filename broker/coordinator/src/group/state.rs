@@ -46,9 +46,9 @@ pub struct CommittedOffset {
 }
 
 impl CommittedOffset {
-    /// Estimated memory for it as the offset of this partition.
-    pub(super) fn memory_bytes(&self, partition: &TopicPartition) -> usize {
-        memory::of_offset(&partition.topic, &self.metadata)
+    /// Estimated memory for it as a group's offset of this partition.
+    pub(super) fn memory_bytes(&self, group_id: &str, partition: &TopicPartition) -> usize {
+        memory::of_offset(group_id, &partition.topic, &self.metadata)
     }
 }
 
@@ -196,7 +196,7 @@ impl DurableState {
             self.transactions.insert(producer_id, later);
         }
         for ((group, partition), committed) in ended {
-            self.bytes -= committed.memory_bytes(&partition);
+            self.bytes -= committed.memory_bytes(&group, &partition);
             if let Some(found) = self.groups.get_mut(&group) {
                 if let Some(producers) = found.pending.get_mut(&partition) {
                     producers.remove(&producer_id);
@@ -271,10 +271,10 @@ impl DurableState {
     }
 
     fn put(&mut self, group: Text, partition: TopicPartition, committed: CommittedOffset) {
-        self.bytes += committed.memory_bytes(&partition);
-        let offsets = &mut self.group_mut(group).offsets;
+        self.bytes += committed.memory_bytes(&group, &partition);
+        let offsets = &mut self.group_mut(group.clone()).offsets;
         let old = offsets.insert(partition.clone(), committed);
-        self.bytes -= old.map_or(0, |old| old.memory_bytes(&partition));
+        self.bytes -= old.map_or(0, |old| old.memory_bytes(&group, &partition));
     }
 
     fn stage(
@@ -286,10 +286,10 @@ impl DurableState {
     ) {
         let pending = &mut self.group_mut(group.clone()).pending;
         pending.entry(partition.clone()).or_default().insert(producer_id);
-        self.bytes += committed.memory_bytes(&partition);
+        self.bytes += committed.memory_bytes(&group, &partition);
         let staged = self.transactions.entry(producer_id).or_default();
-        let old = staged.insert((group, partition.clone()), committed);
-        self.bytes -= old.map_or(0, |old| old.memory_bytes(&partition));
+        let old = staged.insert((group.clone(), partition.clone()), committed);
+        self.bytes -= old.map_or(0, |old| old.memory_bytes(&group, &partition));
     }
 
     /// A tombstone takes the staged offsets of the partition along: else the marker would bring back an offset of a
@@ -297,12 +297,12 @@ impl DurableState {
     fn remove_offset(&mut self, group: &Text, partition: &TopicPartition) {
         let Some(found) = self.groups.get_mut(group) else { return };
         if let Some(old) = found.offsets.remove(partition) {
-            self.bytes -= old.memory_bytes(partition);
+            self.bytes -= old.memory_bytes(group, partition);
         }
         for producer_id in found.pending.remove(partition).unwrap_or_default() {
             if let Some(staged) = self.transactions.get_mut(&producer_id) {
                 if let Some(old) = staged.remove(&(group.clone(), partition.clone())) {
-                    self.bytes -= old.memory_bytes(partition);
+                    self.bytes -= old.memory_bytes(group, partition);
                 }
                 if staged.is_empty() {
                     self.transactions.remove(&producer_id);

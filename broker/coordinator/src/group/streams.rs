@@ -19,7 +19,7 @@ use super::migrate::classic_tombstone;
 use super::timers::{Deadline, TimerKind};
 use super::{GroupCoordinator, GroupState, Turn};
 use crate::consumer_group::{JOIN_EPOCH, Refusal};
-use crate::memory;
+use crate::memory::{self, Reserved};
 use crate::streams_group::configure::Configured;
 use crate::streams_group::endpoints::endpoints;
 use crate::streams_group::heartbeat::{self, Decision};
@@ -50,6 +50,7 @@ pub(crate) struct LiveStreams {
     end_offsets: BTreeMap<Text, TaskOffsets>,
     /// How many offsets both have.
     offsets_count: usize,
+    reserved: Reserved,
     /// The last append about it.
     pub(super) last_append: Option<Ticket>,
 }
@@ -57,6 +58,7 @@ pub(crate) struct LiveStreams {
 impl LiveStreams {
     pub(crate) fn new(group: StreamsGroup) -> Self {
         Self {
+            reserved: group.targeted(),
             group,
             timers: BTreeMap::new(),
             looked_at: None,
@@ -86,7 +88,9 @@ impl LiveStreams {
 
     /// See [`crate::memory`].
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.group.memory_bytes() + self.offsets_count * memory::ASSIGNED_BYTES
+        self.group.memory_bytes()
+            + self.reserved.unused_bytes(self.group.owned_count())
+            + self.offsets_count * memory::ASSIGNED_BYTES
     }
 
     /// How far a member's tasks are, and where their changelogs end.
@@ -95,16 +99,20 @@ impl LiveStreams {
         (of(&self.offsets), of(&self.end_offsets))
     }
 
-    fn keep_offsets(&mut self, member_id: &Text, command: &StreamsHeartbeat) {
+    /// Offsets only help to place tasks, so those that need more than `left_bytes` are left out.
+    fn keep_offsets(&mut self, member_id: &Text, command: &StreamsHeartbeat, left_bytes: usize) {
+        let count_max = self.offsets_count + left_bytes / memory::ASSIGNED_BYTES;
         let Some(configured) = &self.configured else { return };
         let told =
             [(&command.task_offsets, &mut self.offsets), (&command.task_end_offsets, &mut self.end_offsets)];
         for (told, kept) in told {
             if let Some(Ok(told)) = told {
                 let known = heartbeat::known_offsets(configured, told);
-                self.offsets_count += count(&known);
-                let before = kept.insert(member_id.clone(), known);
-                self.offsets_count -= before.as_ref().map_or(0, count);
+                let after = self.offsets_count + count(&known) - kept.get(member_id).map_or(0, count);
+                if after <= count_max {
+                    self.offsets_count = after;
+                    kept.insert(member_id.clone(), known);
+                }
             }
         }
     }
@@ -215,6 +223,7 @@ impl Turn<'_> {
             is_delayed: streams.timers.contains_key(&TimerKind::InitialRebalance),
             offsets: &streams.offsets,
             memory_left: self.machinery.memory_left(),
+            reserved: streams.reserved,
         })
     }
 
@@ -266,7 +275,7 @@ impl Turn<'_> {
             if moves_endpoint {
                 streams.endpoint_epoch = streams.endpoint_epoch.wrapping_add(1);
             }
-            streams.keep_offsets(&reply.member_id, command);
+            streams.keep_offsets(&reply.member_id, command, self.machinery.memory_left());
             reply.endpoint_epoch = streams.endpoint_epoch;
             if command.endpoint_epoch != streams.endpoint_epoch {
                 reply.endpoints = Some(endpoints(&streams.group, &topics));
@@ -330,7 +339,12 @@ impl Turn<'_> {
             .with_streams_context(&group.id, streams, |context| update::delay_over(&streams.group, context));
         // If it could not be encoded, the next heartbeat would work the target out.
         let Ok(records) = encode(&group.id, &decided) else { return };
+        let before_bytes = group.memory_bytes();
         self.apply_streams(group, &decided, None);
+        // The timers of many groups can be due in one step.
+        if let Some(left) = &mut self.machinery.memory_left {
+            *left = left.saturating_sub(group.memory_bytes().saturating_sub(before_bytes));
+        }
         self.append_ahead(group, records, None);
     }
 
@@ -343,6 +357,7 @@ impl Turn<'_> {
     ) {
         let version = self.machinery.topics.version();
         let Some(streams) = &mut group.streams else { return };
+        let target_epoch = streams.group.target_epoch;
         let mut moved = Vec::new();
         for record in decided {
             if let StreamsRecord::Current(member_id, Some(_)) = record {
@@ -352,6 +367,9 @@ impl Turn<'_> {
                 streams.forget_offsets(member_id);
             }
             streams.group.apply(record.clone());
+        }
+        if streams.group.target_epoch != target_epoch {
+            streams.reserved = streams.group.targeted();
         }
         if streams.group.members().is_empty() {
             streams.shutdown_by = None;

@@ -48,6 +48,20 @@ pub(crate) fn assign(
     given.collect()
 }
 
+/// How many tasks and copies [`assign`] gives out.
+pub(crate) fn count(
+    members: &BTreeMap<&Text, AssigningMember<'_>>,
+    tasks: &BTreeMap<Text, SubtopologyTasks>,
+    standby_replicas: i32,
+) -> usize {
+    let processes: BTreeSet<&Text> = members.values().map(|member| member.process_id).collect();
+    let copies = usize::try_from(standby_replicas).unwrap_or(0).min(processes.len().saturating_sub(1));
+    let with_copies = |tasks: &SubtopologyTasks| {
+        usize::try_from(tasks.count).unwrap_or(0) * if tasks.stateful { 1 + copies } else { 1 }
+    };
+    tasks.values().map(with_copies).sum()
+}
+
 /// How many tasks a member can have, so that all have about the same number. It is computed again when a member is full.
 #[derive(Debug)]
 struct Quota {
@@ -70,7 +84,8 @@ impl Quota {
 }
 
 struct Process<'a> {
-    members: Vec<&'a Text>,
+    /// By the number of their tasks.
+    members: BTreeSet<(usize, &'a Text)>,
     tasks: BTreeSet<Task<'a>>,
     count: u64,
 }
@@ -117,8 +132,8 @@ impl<'a> Assignment<'a> {
         let mut was_active = BTreeMap::new();
         let mut has_state: BTreeMap<Task<'_>, Vec<(Standing, &Text)>> = BTreeMap::new();
         for (id, member) in assigning {
-            let new = || Process { members: Vec::new(), tasks: BTreeSet::new(), count: 0 };
-            processes.entry(member.process_id).or_insert_with(new).members.push(id);
+            let new = || Process { members: BTreeSet::new(), tasks: BTreeSet::new(), count: 0 };
+            processes.entry(member.process_id).or_insert_with(new).members.insert((0, *id));
             members.insert(*id, Member { process: member.process_id, count: 0, tasks: TaskSet::default() });
             for task in member.target.into_iter().flat_map(|target| each(&target.active)) {
                 was_active.insert(task, *id);
@@ -254,9 +269,9 @@ impl<'a> Assignment<'a> {
     }
 
     fn least_loaded_member(&self, process: &Text) -> &'a Text {
-        let members = self.processes.get(process).into_iter().flat_map(|process| &process.members).copied();
+        let first = self.processes.get(process).and_then(|process| process.members.first());
         // A process is there because a member is.
-        members.min_by_key(|member| self.count(member)).unwrap_or_else(|| unreachable!())
+        first.map_or_else(|| unreachable!(), |(_, member)| *member)
     }
 
     fn give(&mut self, task: Task<'a>, member_id: &'a Text, active: bool) {
@@ -270,6 +285,8 @@ impl<'a> Assignment<'a> {
         self.quota.count(member.count);
         if let Some(process) = self.processes.get_mut(member.process) {
             self.by_load.remove(&(process.load(), member.process));
+            process.members.remove(&(member.count - 1, member_id));
+            process.members.insert((member.count, member_id));
             process.count += 1;
             process.tasks.insert(task);
             self.by_load.insert((process.load(), member.process));
@@ -449,5 +466,17 @@ mod tests {
         group.add("e", "s");
         group.assign();
         assert_eq!(group.assign(), 0);
+    }
+
+    /// This takes minutes if each task looks at all members.
+    #[test]
+    fn many_members_of_one_process_get_many_tasks_quickly() {
+        let ids: Vec<Text> = (0..10_000).map(|number| Text::from(format!("m{number}"))).collect();
+        let process_id = Text::from("p");
+        let member = || AssigningMember { process_id: &process_id, target: None, offsets: None };
+        let members = ids.iter().map(|id| (id, member())).collect();
+        let tasks = BTreeMap::from([(Text::from("0"), SubtopologyTasks { count: 20_000, stateful: true })]);
+        assert_eq!(count(&members, &tasks, 1), 20_000);
+        assert!(assign(&members, &tasks, 1).values().all(|given| each(&given.active).count() == 2));
     }
 }

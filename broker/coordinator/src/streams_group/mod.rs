@@ -48,3 +48,6 @@ pub const SUBTOPOLOGIES_MAX: usize = 1_000;
 pub const TOPOLOGY_NAMES_MAX: usize = 10_000;
 /// Bytes of all texts of one topology. One more is refused likewise.
 pub const TOPOLOGY_TEXTS_BYTES_MAX: usize = 1 << 20;
+/// Bytes of a subtopology's id; Kafka Streams numbers them. Assignments and task offsets repeat the id, so it must fit into the fixed estimate
+/// for a task. A topology with a longer one is refused likewise.
+pub const SUBTOPOLOGY_ID_BYTES_MAX: usize = 64;

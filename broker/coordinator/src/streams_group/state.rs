@@ -151,8 +151,8 @@ pub struct CurrentTasks {
 }
 
 impl CurrentTasks {
-    fn memory_bytes(&self) -> usize {
-        (self.assigned.count() + self.revoking.count()) * memory::ASSIGNED_BYTES
+    fn count(&self) -> usize {
+        self.assigned.count() + self.revoking.count()
     }
 }
 
@@ -274,8 +274,10 @@ pub struct StreamsGroup {
     owners: BTreeMap<Text, BTreeMap<i32, TaskOwners>>,
     /// Derived: the member of each instance id.
     instances: BTreeMap<Text, Text>,
-    /// Derived: the topology, what members told and what they have.
+    /// Derived: the topology and what members told.
     told_bytes: usize,
+    /// Derived: how many tasks the members have.
+    owned_count: usize,
 }
 
 impl Default for StreamsGroup {
@@ -295,6 +297,7 @@ impl Default for StreamsGroup {
             owners: BTreeMap::new(),
             instances: BTreeMap::new(),
             told_bytes: 0,
+            owned_count: 0,
         }
     }
 }
@@ -322,7 +325,21 @@ impl StreamsGroup {
 
     /// See [`crate::memory`].
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.members.len() * memory::MEMBER_BYTES + self.told_bytes
+        self.members.len() * memory::MEMBER_BYTES
+            + self.owned_count * memory::ASSIGNED_BYTES
+            + self.told_bytes
+    }
+
+    /// How many tasks the members have.
+    pub(crate) fn owned_count(&self) -> usize {
+        self.owned_count
+    }
+
+    /// How many tasks the members shall have.
+    pub(crate) fn targeted(&self) -> memory::Reserved {
+        let roles =
+            self.targets.values().flat_map(|target| [&target.active, &target.standby, &target.warmup]);
+        memory::Reserved(roles.flat_map(BTreeMap::values).map(BTreeSet::len).sum())
     }
 
     /// Who has a task.
@@ -419,7 +436,7 @@ impl StreamsGroup {
 
     fn put_current(&mut self, member_id: Text, current: CurrentTasks) {
         self.disown(&member_id);
-        self.told_bytes += current.memory_bytes();
+        self.owned_count += current.count();
         for tasks in [&current.assigned, &current.revoking] {
             for (id, numbers) in &tasks.active {
                 for number in numbers.keys() {
@@ -442,7 +459,7 @@ impl StreamsGroup {
     /// What the member has is free, unless another took it since.
     fn disown(&mut self, member_id: &Text) {
         let Some(member) = self.members.get(member_id) else { return };
-        self.told_bytes -= member.current.memory_bytes();
+        self.owned_count -= member.current.count();
         for tasks in [&member.current.assigned, &member.current.revoking] {
             let active = tasks.active.iter().flat_map(|(id, numbers)| numbers.keys().map(move |n| (id, *n)));
             let copies = tasks.standby.iter().chain(&tasks.warmup);

@@ -7,7 +7,7 @@ use ottla_wire::error_code::ErrorCode;
 use ottla_wire::persisted::{StreamsGroupTopologyValue, streams_group_topology_value as record};
 use ottla_wire::text::Text;
 
-use super::{SUBTOPOLOGIES_MAX, TOPOLOGY_NAMES_MAX, TOPOLOGY_TEXTS_BYTES_MAX};
+use super::{SUBTOPOLOGIES_MAX, SUBTOPOLOGY_ID_BYTES_MAX, TOPOLOGY_NAMES_MAX, TOPOLOGY_TEXTS_BYTES_MAX};
 use crate::consumer_group::Refusal;
 use crate::memory;
 
@@ -102,6 +102,7 @@ impl Topology {
     pub(crate) fn is_bounded(&self) -> bool {
         let (names, _, bytes) = self.size();
         self.subtopologies.len() <= SUBTOPOLOGIES_MAX
+            && self.subtopologies.keys().all(|id| id.len() <= SUBTOPOLOGY_ID_BYTES_MAX)
             && names <= TOPOLOGY_NAMES_MAX
             && bytes <= TOPOLOGY_TEXTS_BYTES_MAX
     }

@@ -19,6 +19,7 @@ use super::state::{
 };
 use super::topology::Topology;
 use crate::consumer_group::{NEVER_ASSIGNED_MS, Refusal, TopicsView, metadata_hash};
+use crate::memory::Reserved;
 
 // The settings whose change causes a new assignment, with their names in the group's record.
 const STANDBY_REPLICAS: &str = "num.standby.replicas";
@@ -42,6 +43,8 @@ pub(crate) struct Context<'a> {
     pub(crate) offsets: &'a BTreeMap<Text, TaskOffsets>,
     /// Bytes that members may need beside what they need now.
     pub(crate) memory_left: usize,
+    /// The tasks that count already.
+    pub(crate) reserved: Reserved,
 }
 
 /// A member and what its request says.
@@ -238,7 +241,13 @@ fn next_target<'a>(
         let delayed = Some(status("Assignment delayed due to the configured assignment interval."));
         return NextTarget { epoch: group.target_epoch, tasks: known(), delayed };
     }
-    let (targets, mine) = retarget(group, context, configured, epoch, Some(assignee));
+    let Some((targets, mine)) = retarget(group, context, configured, epoch, Some(assignee)) else {
+        // The next attempt waits for the assignment interval.
+        records.push(StreamsRecord::TargetEpoch(Some((group.target_epoch, context.wall_ms))));
+        let delayed =
+            Some(status("The coordinator has no memory left for the tasks (ottla.group.memory.bytes)."));
+        return NextTarget { epoch: group.target_epoch, tasks: known(), delayed };
+    };
     records.extend(targets);
     NextTarget { epoch, tasks: Cow::Owned(mine), delayed: None }
 }
@@ -250,13 +259,14 @@ fn interval_is_over(group: &StreamsGroup, context: &Context<'_>) -> bool {
 }
 
 /// The records of a new target for everybody, and the target of the member that the group does not have yet as it is now.
+/// `None`: there is no memory for it.
 fn retarget(
     group: &StreamsGroup,
     context: &Context<'_>,
     configured: &Configured,
     epoch: i32,
     assignee: Option<Assignee<'_>>,
-) -> (Vec<StreamsRecord>, TaskSet) {
+) -> Option<(Vec<StreamsRecord>, TaskSet)> {
     let mut members: BTreeMap<&Text, AssigningMember<'_>> = BTreeMap::new();
     for (member_id, member) in group.members() {
         let one = AssigningMember {
@@ -277,6 +287,10 @@ fn retarget(
     }
     // While the topics do not fit nobody runs anything.
     let mut targets = if configured.is_ready() {
+        let wanted = assignor::count(&members, &configured.tasks, context.config.standby_replicas);
+        if !context.reserved.has_room(wanted, group.owned_count(), context.memory_left) {
+            return None;
+        }
         assignor::assign(&members, &configured.tasks, context.config.standby_replicas)
     } else {
         members.keys().map(|member_id| ((*member_id).clone(), TaskSet::default())).collect()
@@ -295,14 +309,14 @@ fn retarget(
         .map(|(member_id, target)| StreamsRecord::Target(member_id, Some(target)))
         .collect();
     records.push(StreamsRecord::TargetEpoch(Some((epoch, context.wall_ms))));
-    (records, mine)
+    Some((records, mine))
 }
 
-/// The first members have waited long enough: the records of their target.
+/// The first members have waited long enough: the records of their target. Without memory for it, a later heartbeat tries again.
 pub(crate) fn delay_over(group: &StreamsGroup, context: &Context<'_>) -> Vec<StreamsRecord> {
     match context.configured {
         Some(configured) if !group.members().is_empty() && group.head.epoch > group.target_epoch => {
-            retarget(group, context, configured, group.head.epoch, None).0
+            retarget(group, context, configured, group.head.epoch, None).unwrap_or_default().0
         }
         _ => Vec::new(),
     }

@@ -143,6 +143,8 @@ impl Shard<GroupCoordinator> {
             machine.set_memory_left(members.left(address));
             machine.set_offsets_bytes_left(offsets.note(machine.durable().memory_bytes()));
             machine.step(now, token, command, effects);
+            // A timer must not use this client's share for another group. What it cannot assign, the group's next heartbeat does.
+            machine.set_memory_left(0);
             members.note(std::mem::take(&mut effects.memory), address);
         })
     }

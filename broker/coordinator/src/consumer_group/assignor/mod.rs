@@ -113,6 +113,19 @@ mod tests {
         assert_eq!(i32::try_from(seen.len()).unwrap(), all);
     }
 
+    /// This takes minutes if each member looks at all topics.
+    #[test]
+    fn many_members_with_one_subscription_get_many_topics_quickly() {
+        let mut given = assigning(&vec![1; 10_000], &[]);
+        let member =
+            AssigningMember { topics: (0..10_000).map(topic).collect(), ..AssigningMember::default() };
+        given.members =
+            (0..10_000).map(|number| (Text::from(format!("m{number}")), member.clone())).collect();
+        for name in ASSIGNORS {
+            assert_eq!(assign(name, &given).values().map(size).sum::<usize>(), 10_000);
+        }
+    }
+
     proptest! {
         #[test]
         fn everything_is_assigned_once_and_staying_is_stable(

@@ -13,32 +13,42 @@ use crate::consumer_group::state::Partitions;
 pub(super) fn assign(assigning: &Assigning<'_>) -> BTreeMap<Text, Partitions> {
     let mut result: BTreeMap<Text, Partitions> =
         assigning.members.keys().map(|member| (member.clone(), Partitions::new())).collect();
-    let mut subscribers: BTreeMap<Uuid, Vec<(bool, &Text, &Text)>> = BTreeMap::new();
-    for (member_id, member) in &assigning.members {
-        // Static members stand first, by instance id: so they get the same when they come back under a new member id.
-        let place =
-            (member.instance_id.is_none(), member.instance_id.as_ref().unwrap_or(member_id), member_id);
+    let mut members: Vec<_> = assigning.members.iter().collect();
+    // Static members stand first, by instance id: so they get the same when they come back under a new member id.
+    members.sort_unstable_by_key(|&(member_id, member)| {
+        (member.instance_id.is_none(), member.instance_id.as_ref().unwrap_or(member_id), member_id)
+    });
+    if assigning.is_homogeneous() {
+        // One list for all topics: the work must not grow with members times topics.
+        let subscribers: Vec<&Text> = members.iter().map(|(member_id, _)| *member_id).collect();
+        for topic in members.first().into_iter().flat_map(|(_, member)| member.topics.iter()) {
+            share(*topic, assigning.partitions(*topic), &subscribers, &mut result);
+        }
+        return result;
+    }
+    let mut subscribers: BTreeMap<Uuid, Vec<&Text>> = BTreeMap::new();
+    for (member_id, member) in members {
         for topic in member.topics.iter() {
-            subscribers.entry(*topic).or_default().push(place);
+            subscribers.entry(*topic).or_default().push(member_id);
         }
     }
-    for (topic, mut members) in subscribers {
-        members.sort_unstable();
-        let partitions = assigning.partitions(topic);
-        let count = i32::try_from(members.len()).unwrap_or(i32::MAX);
-        let (length, longer) = (partitions / count, partitions % count);
-        let mut start = 0;
-        for (index, (_, _, member_id)) in (0..).zip(members) {
-            let end = start + length + i32::from(index < longer);
-            if end > start
-                && let Some(given) = result.get_mut(member_id)
-            {
-                given.insert(topic, (start..end).collect());
-            }
-            start = end;
-        }
+    for (topic, subscribers) in subscribers {
+        share(topic, assigning.partitions(topic), &subscribers, &mut result);
     }
     result
+}
+
+fn share(topic: Uuid, partitions: i32, subscribers: &[&Text], result: &mut BTreeMap<Text, Partitions>) {
+    let count = i32::try_from(subscribers.len()).unwrap_or(i32::MAX);
+    let (length, longer) = (partitions / count, partitions % count);
+    let mut start = 0;
+    for (index, member_id) in (0..partitions).zip(subscribers) {
+        let end = start + length + i32::from(index < longer);
+        if let Some(given) = result.get_mut(*member_id) {
+            given.insert(topic, (start..end).collect());
+        }
+        start = end;
+    }
 }
 
 #[cfg(test)]

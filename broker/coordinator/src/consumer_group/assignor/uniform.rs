@@ -32,9 +32,10 @@ fn kept<'a>(assigning: &'a Assigning<'_>) -> (Kept<'a>, Free) {
     let mut kept = BTreeMap::new();
     for (member_id, member) in &assigning.members {
         let mut own = Vec::new();
-        for topic in member.topics.iter() {
+        let had = member.target.into_iter().flatten();
+        for (topic, numbers) in had.filter(|(topic, _)| member.topics.binary_search(topic).is_ok()) {
             let count = assigning.partitions(*topic);
-            for partition in member.target.and_then(|target| target.get(topic)).into_iter().flatten() {
+            for partition in numbers {
                 if (0..count).contains(partition) && taken.entry(*topic).or_default().insert(*partition) {
                     own.push((*topic, *partition));
                 }
@@ -42,8 +43,9 @@ fn kept<'a>(assigning: &'a Assigning<'_>) -> (Kept<'a>, Free) {
         }
         kept.insert(member_id, own);
     }
+    let different = if assigning.is_homogeneous() { 1 } else { assigning.members.len() };
     let subscribed: BTreeSet<Uuid> =
-        assigning.members.values().flat_map(|member| member.topics.iter().copied()).collect();
+        assigning.members.values().take(different).flat_map(|member| member.topics.iter().copied()).collect();
     let free = |topic: Uuid| {
         let taken = taken.get(&topic);
         let is_free = |partition: &i32| !taken.is_some_and(|taken| taken.contains(partition));

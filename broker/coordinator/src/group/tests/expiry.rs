@@ -255,3 +255,44 @@ fn offsets_do_not_expire_while_the_group_rebalances_or_is_not_one_of_consumers()
     h.expire();
     assert_eq!(h.fetched("g").len(), 1);
 }
+
+/// A group with the longest id, and with offsets of `t` whose tombstones need 20 MiB.
+fn with_large_tombstones() -> (Harness, String) {
+    let (mut h, group) = (harness(), "g".repeat(GROUP_ID_BYTES_MAX));
+    let offsets: Vec<_> = (0..2_500).map(|partition| ("t", partition, 1)).collect();
+    for chunk in offsets.chunks(500) {
+        h.commit_simple(&group, chunk);
+    }
+    assert!(h.machine.durable().memory_bytes() > offsets.len() * group.len());
+    h.held = true;
+    (h, group)
+}
+
+fn assert_tombstones_are_bounded(h: &Harness) {
+    let bytes: usize =
+        h.appends.iter().flat_map(|append| &append.records).map(|record| record.key.len()).sum();
+    assert!(bytes < expire::TOMBSTONES_IN_FLIGHT_BYTES_MAX + (1 << 20), "{bytes}");
+}
+
+#[test]
+fn tombstones_of_a_deleted_topic_take_turns_and_spare_newer_offsets() {
+    let (mut h, group) = with_large_tombstones();
+    h.topics_deleted(&["t"]);
+    assert_tombstones_are_bounded(&h);
+    assert!(h.fetched(&group).iter().all(|(_, partition, _)| *partition < 2_400), "those that wait are gone");
+    h.send(Command::OffsetCommit(commit_command(&group, &[("t", 2_499, 7)])));
+    h.commit();
+    assert_eq!(h.fetched(&group), [("t".into(), 2_499, 7)]);
+    assert_eq!(h.machine.durable().group(&group).unwrap().offsets.len(), 1);
+}
+
+#[test]
+fn a_group_with_large_tombstones_is_deleted_in_steps() {
+    let (mut h, group) = with_large_tombstones();
+    assert_eq!(h.delete(&group), ErrorCode::CoordinatorLoadInProgress);
+    assert_tombstones_are_bounded(&h);
+    h.commit();
+    h.held = false;
+    assert_eq!(h.delete(&group), ErrorCode::None);
+    assert_eq!(h.machine.durable().memory_bytes(), 0);
+}

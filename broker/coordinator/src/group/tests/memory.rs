@@ -1,9 +1,11 @@
 //! What members need in memory, and the limit on it.
 
-use super::consumer::{Peer, harness, of_t};
+use super::consumer::{Peer, harness, of_t, topics};
+use super::streams::{self, Worker, all_topics, set_topics};
 use super::*;
 use crate::consumer_group::{ConsumerGroup, ConsumerHeartbeat, LEAVE_EPOCH};
 use crate::memory::{ASSIGNED_BYTES, MEMBER_BYTES, of_all, of_bytes, of_member};
+use crate::streams_group::{SUBTOPOLOGY_ID_BYTES_MAX, StatusCode, StreamsHeartbeat, TaskOffsets};
 
 /// After every step of every test: the machine has told what each group needs, and counts it as one would who begins anew.
 pub(super) fn check(harness: &Harness) {
@@ -129,4 +131,93 @@ fn no_group_is_made_without_memory_for_what_it_leaves_behind() {
     h.machine.set_offsets_bytes_left(0);
     let b = Peer::new("b", &["t"]);
     assert_eq!(h.heartbeat(b.join_command()).error, ErrorCode::None, "the group exists already");
+}
+
+#[test]
+fn a_consumer_group_keeps_its_target_until_there_is_memory_for_a_larger_one() {
+    let mut h = harness(2);
+    let mut a = Peer::new("a", &["t"]);
+    a.join(&mut h);
+    set_topics(&mut h, &[("t", 1_000)]);
+    h.machine.set_memory_left(100 * ASSIGNED_BYTES);
+    a.step(&mut h);
+    assert_eq!(a.given, of_t(0..2));
+    assert_eq!(Peer::new("b", &["t"]).join(&mut h), ErrorCode::CoordinatorNotAvailable);
+    h.machine.set_memory_left(1_000 * ASSIGNED_BYTES);
+    a.step(&mut h);
+    assert_eq!(a.given, of_t(0..1_000));
+    h.assert_replayed();
+}
+
+#[test]
+fn the_partitions_of_a_member_that_left_need_no_new_memory() {
+    let mut h = harness(100);
+    let (mut a, mut b) = (Peer::new("a", &["t"]), Peer::new("b", &["t"]));
+    a.join(&mut h);
+    b.join(&mut h);
+    consumer::settle(&mut h, &mut [&mut a, &mut b]);
+    h.machine.set_memory_left(0);
+    b.leave(&mut h, LEAVE_EPOCH);
+    assert!(total(&h) > 100 * ASSIGNED_BYTES);
+    a.step(&mut h);
+    assert_eq!(a.given, of_t(0..100));
+}
+
+fn with_many_topics(count: usize, partitions: i32, config: GroupConfig) -> Harness {
+    let names: Vec<String> = (0..count).map(|number| format!("t{number}")).collect();
+    let mut h = Harness::new(config);
+    h.machine.set_topics(topics(&names.iter().map(|name| (name.as_str(), partitions)).collect::<Vec<_>>()));
+    h
+}
+
+#[test]
+fn what_a_pattern_matches_needs_memory() {
+    let mut h = with_many_topics(1_000, 0, config());
+    h.machine.set_memory_left(10_000);
+    let mut a = Peer { regex: Some("t.*".to_owned()), ..Peer::new("a", &[]) };
+    assert_eq!(a.join(&mut h), ErrorCode::CoordinatorNotAvailable);
+    h.machine.set_memory_left(1 << 20);
+    assert_eq!(a.join(&mut h), ErrorCode::None);
+}
+
+#[test]
+fn members_times_topics_are_limited_only_if_subscriptions_differ() {
+    use crate::consumer_group::{ConsumerRecord, MemberMetadata};
+    let mut h = with_many_topics(2_000, 1, consumer::consumer_config());
+    let peer = |id: &str, names: &[&str]| Peer { regex: Some("t.*".to_owned()), ..Peer::new(id, names) };
+    peer("a", &[]).join(&mut h);
+    let group = &mut h.machine.groups.get_mut("g").unwrap().consumer.as_mut().unwrap().group;
+    let metadata: MemberMetadata = group.members()["a"].metadata.clone();
+    for number in 0..1_300 {
+        group.apply(ConsumerRecord::Member(text(&format!("m{number}")), Some(metadata.clone())));
+    }
+    assert_eq!(peer("b", &[]).join(&mut h), ErrorCode::None);
+    assert_eq!(peer("c", &["own"]).join(&mut h), ErrorCode::CoordinatorNotAvailable);
+}
+
+#[test]
+fn tasks_and_their_offsets_wait_for_memory() {
+    let mut h = streams::harness(&all_topics(100));
+    h.machine.set_memory_left(100 * ASSIGNED_BYTES);
+    let mut a = Worker::new("a", "p");
+    let reply = a.join(&mut h);
+    assert_eq!((streams::codes(&reply), a.active_count()), (vec![StatusCode::AssignmentDelayed], 0));
+    h.machine.set_memory_left(200 * ASSIGNED_BYTES);
+    a.step(&mut h);
+    assert_eq!(a.active_count(), 200);
+    let offsets = TaskOffsets::from([(text("1"), (0..100).map(|task| (task, 5)).collect())]);
+    for (left, is_kept) in [(99, false), (100, true), (0, true)] {
+        h.machine.set_memory_left(left * ASSIGNED_BYTES);
+        h.streams_heartbeat(StreamsHeartbeat { task_offsets: Some(Ok(offsets.clone())), ..a.command() });
+        assert_eq!(h.streams().members[0].offsets == offsets, is_kept, "{left}");
+    }
+    h.assert_replayed();
+}
+
+#[test]
+fn a_long_subtopology_id_is_refused() {
+    let mut h = streams::harness(&all_topics(1));
+    let mut a = Worker::new("a", "p");
+    a.topology.subtopologies[0].subtopology_id = text(&"0".repeat(SUBTOPOLOGY_ID_BYTES_MAX + 1));
+    assert_eq!(a.join(&mut h).error, ErrorCode::StreamsInvalidTopology);
 }
