@@ -1,12 +1,14 @@
 //! Java's patterns: look-around, back-references and possessive quantifiers, with a limit on the cost.
 
-use fancy_regex::{Regex, RegexBuilder};
+use fancy_regex::{Expr, Regex, RegexBuilder};
 
 use crate::translate::{Dialect, translate};
-use crate::{COMPILED_BYTES_MAX, check_length, reason};
+use crate::{COMPILED_BYTES_MAX, Cost, check_length, reason};
 
 /// Steps back that one match may take. Patterns that do not need them are matched in linear time.
 const BACKTRACKS_MAX: usize = 100_000;
+/// Rounds of a repetition that read no character, as in `((?=a)){9}`. They need no step back, so nothing else would end them.
+const IDLE_ROUNDS_MAX: usize = 1_000;
 
 /// A match that was given up: the pattern goes back and forth over the text too often. Whether it matches is not known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,8 +24,10 @@ pub struct Java {
 impl Java {
     /// Compiles, or says what is wrong.
     pub fn new(pattern: &str) -> Result<Self, String> {
-        check_length(pattern)?;
-        let translated = translate(pattern, Dialect::Java)?;
+        let (translated, cost) = read(pattern)?;
+        if cost.idle_rounds > IDLE_ROUNDS_MAX && cost.backtracking_parts + cost.backtracking_anchors > 0 {
+            return Err(format!("it repeats a part that can be empty more than {IDLE_ROUNDS_MAX} times"));
+        }
         let build = |pattern: &str| {
             RegexBuilder::new(pattern)
                 .backtrack_limit(BACKTRACKS_MAX)
@@ -37,6 +41,11 @@ impl Java {
         Ok(Self { whole: build(&format!(r"\A(?:{translated})\z"))?, part })
     }
 
+    /// What it would take to compile and match a pattern. Finding that out takes linear time.
+    pub fn cost(pattern: &str) -> Result<Cost, String> {
+        read(pattern).map(|(_, cost)| cost)
+    }
+
     /// Whether the text as a whole matches.
     pub fn is_match(&self, text: &str) -> Result<bool, TooCostly> {
         self.whole.is_match(text).map_err(|_| TooCostly)
@@ -48,6 +57,14 @@ impl Java {
     }
 }
 
+/// The pattern for the engine, and its cost.
+fn read(pattern: &str) -> Result<(String, Cost), String> {
+    check_length(pattern)?;
+    let translated = translate(pattern, Dialect::Java)?;
+    let cost = Cost::of(&Expr::parse_tree(&translated).map_err(|error| reason(&error))?.expr);
+    Ok((translated, cost))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -57,5 +74,20 @@ mod tests {
         let pattern = Java::new(r"(?=a)(a|a)*\1b").unwrap();
         assert_eq!(pattern.is_match("aab"), Ok(true));
         assert_eq!(pattern.is_match(&"a".repeat(200)), Err(TooCostly));
+    }
+
+    #[test]
+    fn repetitions_that_read_nothing_are_limited() {
+        for pattern in [
+            r"((?=a))\Q\E{1000000000000000}",
+            "((?=a)){1000000000000000,}",
+            "(?>(?>((?=a)|b){0,999}){0,999}){0,999}",
+            r"((\Z){999}){999}",
+        ] {
+            assert!(Java::new(pattern).is_err_and(|why| why.contains("can be empty")), "{pattern}");
+        }
+        for pattern in ["((?!ab).){1,5000}", r"(?=a)(\d*,?){20}", "(a?){2000}"] {
+            assert!(Java::new(pattern).is_ok(), "{pattern}");
+        }
     }
 }

@@ -10,11 +10,13 @@
 //! checked or used.
 
 mod classes;
+mod cost;
 mod java;
 mod re2;
 mod replacement;
 mod translate;
 
+pub use cost::{Cost, STATES_PER_CLASS, STATES_PER_UNICODE_CLASS};
 pub use java::{Java, TooCostly};
 pub use re2::Re2;
 pub use replacement::Replacement;

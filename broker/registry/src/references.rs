@@ -18,8 +18,6 @@ pub(crate) const DEPTH_MAX: usize = 100;
 pub(crate) const REFERENCES_MAX: usize = 10_000;
 /// Bytes of all these texts together.
 const TEXT_BYTES_MAX: usize = 4 << 20;
-/// Bytes that a parser reads for one step of a budget.
-const PARSED_BYTES_PER_STEP: usize = 4;
 
 /// Everything that is needed to parse a schema. It does not borrow the registry.
 #[derive(Debug)]
@@ -32,15 +30,10 @@ pub struct Source {
 }
 
 impl Source {
-    /// Bytes of all its texts.
-    pub fn bytes(&self) -> usize {
-        self.bytes
-    }
-
     /// Parses the texts, if the budget is large enough.
     pub fn parse(&self, budget: &mut Budget) -> Result<Schema, Refusal> {
-        budget.spend(self.bytes / PARSED_BYTES_PER_STEP + self.references)?;
-        Ok(Schema::parse(self.schema_type, &self.text, &self.imports)?)
+        budget.spend(self.references)?;
+        Ok(Schema::parse_within(self.schema_type, &self.text, &self.imports, budget)?)
     }
 }
 

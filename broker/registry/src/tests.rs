@@ -448,3 +448,14 @@ fn no_history_of_changes_and_compactions_gives_an_id_two_meanings() {
         }
     }
 }
+
+#[test]
+fn schemas_that_are_parsed_for_one_request_share_its_budget() {
+    let mut bench = Bench::new();
+    let text = format!(r#"{}{{"x":{:?}}}{}"#, r#"{"allOf":["#.repeat(40), [0; 200], "]}".repeat(40));
+    bench.register("a", json!({"schemaType": "JSON", "schema": text})).unwrap();
+    let source = bench.registry.source(SchemaMark::Id(1)).unwrap();
+    let mut budget = ottla_schema::Budget::new(100_000);
+    assert!(source.parse(&mut budget).is_ok());
+    assert!((0..10).any(|_| source.parse(&mut budget).is_err()));
+}

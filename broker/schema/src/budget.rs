@@ -6,7 +6,7 @@ use crate::SchemaError;
 const DEFAULT_STEPS: u64 = 4_000_000;
 
 /// How many bytes one step reads, compares or keeps.
-const BYTES_PER_STEP: usize = 32;
+pub(crate) const BYTES_PER_STEP: usize = 32;
 
 /// The memory of one decoded JSON value, with the spare room of the list that holds it.
 pub(crate) const STEPS_PER_VALUE: usize = 4;
@@ -48,6 +48,19 @@ impl Budget {
     /// Pays for one step that reads, compares or keeps so many bytes.
     pub fn spend_on_bytes(&mut self, bytes: usize) -> Result<(), SchemaError> {
         self.spend(1 + bytes / BYTES_PER_STEP)
+    }
+
+    /// Does work of which the first `prepaid_steps` are paid already. Also returns all steps that it took.
+    pub(crate) fn with_prepaid<Outcome>(
+        &mut self,
+        prepaid_steps: usize,
+        work: impl FnOnce(&mut Self) -> Outcome,
+    ) -> (Outcome, usize) {
+        let granted = self.steps_left.saturating_add(prepaid_steps as u64);
+        let mut own = Self::new(granted);
+        let outcome = work(&mut own);
+        self.steps_left = self.steps_left.min(own.steps_left);
+        (outcome, usize::try_from(granted - own.steps_left).unwrap_or(usize::MAX))
     }
 
     /// Whether a value fitted one of several alternatives. Errors other than a mismatch are passed on.

@@ -37,8 +37,8 @@ pub(crate) struct AvroSchema {
 }
 
 impl AvroSchema {
-    pub(crate) fn parse(text: &str, imports: &[Import]) -> Result<Self, SchemaError> {
-        let types = parse::parse(text, imports)?;
+    pub(crate) fn parse(text: &str, imports: &[Import], budget: &mut Budget) -> Result<Self, SchemaError> {
+        let types = parse::parse(text, imports, budget)?;
         // Printing moves a definition to its first use, which can nest too deeply to be read again.
         let canonical_text = print::print(&types, Style::Canonical)?;
         Ok(Self { types, canonical_text })

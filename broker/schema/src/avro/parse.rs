@@ -8,7 +8,7 @@ use super::model::{
 use super::numbers;
 use crate::document::{Comments, Document};
 use crate::error::excerpt;
-use crate::{Import, SchemaError};
+use crate::{Budget, Import, SchemaError};
 
 /// The bytes of all uses of names, each with its namespace. A namespace is written once and inherited by
 /// every name in it, so without this a small text could stand for gigabytes.
@@ -19,7 +19,7 @@ const TYPE_ATTRIBUTES: [&str; 10] =
     ["type", "name", "namespace", "doc", "aliases", "fields", "symbols", "size", "items", "values"];
 const FIELD_ATTRIBUTES: [&str; 6] = ["name", "type", "doc", "default", "order", "aliases"];
 
-pub(super) fn parse(text: &str, imports: &[Import]) -> Result<Types, SchemaError> {
+pub(super) fn parse(text: &str, imports: &[Import], budget: &mut Budget) -> Result<Types, SchemaError> {
     let read = |text: &str| {
         let mut document = Document::parse(text, Comments::Allowed)?;
         document.change_all(numbers::reprint);
@@ -27,7 +27,14 @@ pub(super) fn parse(text: &str, imports: &[Import]) -> Result<Types, SchemaError
     };
     let texts = imports.iter().map(|import| &*import.text).chain([text]);
     let documents = texts.map(read).collect::<Result<Vec<_>, SchemaError>>()?;
-    let mut parser = Parser { texts_to_come: documents.len(), ..Parser::default() };
+    let mut parser = Parser {
+        types: Types::default(),
+        names: IndexMap::new(),
+        primitives: IndexMap::new(),
+        name_bytes: 0,
+        texts_to_come: documents.len(),
+        budget,
+    };
     for document in &documents {
         parser.texts_to_come -= 1;
         parser.types.root = parser.any_type(document, "")?;
@@ -55,7 +62,6 @@ struct NameEntry<'a> {
     definition: Option<(&'a Document, usize)>,
 }
 
-#[derive(Default)]
 struct Parser<'a> {
     types: Types,
     names: IndexMap<Name, NameEntry<'a>>,
@@ -63,6 +69,7 @@ struct Parser<'a> {
     primitives: IndexMap<&'static str, TypeId>,
     name_bytes: usize,
     texts_to_come: usize,
+    budget: &'a mut Budget,
 }
 
 impl<'a> Parser<'a> {
@@ -93,6 +100,8 @@ impl<'a> Parser<'a> {
                 "the full names in the schema add up to more than {MAX_NAME_BYTES} bytes: shorten its namespaces"
             )));
         }
+        // A name is kept twice if it labels the branch of a union.
+        self.budget.spend_on_bytes(2 * (written.len() + namespace.len()))?;
         Ok(Name::new(written, namespace))
     }
 

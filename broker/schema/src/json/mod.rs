@@ -30,7 +30,7 @@ pub(crate) struct JsonSchema {
 }
 
 impl JsonSchema {
-    pub(crate) fn parse(text: &str, imports: &[Import]) -> Result<Self, SchemaError> {
+    pub(crate) fn parse(text: &str, imports: &[Import], budget: &mut Budget) -> Result<Self, SchemaError> {
         let document = Document::parse(text, Comments::Refused)?;
         if !matches!(document, Document::Object(_) | Document::Boolean(_)) {
             return Err(SchemaError::Invalid("a JSON schema must be an object, true or false".into()));
@@ -41,11 +41,15 @@ impl JsonSchema {
             .collect::<Result<Vec<_>, SchemaError>>()?;
         let properties = document.get("properties").and_then(Document::as_object);
         Ok(Self {
-            graph: parse::parse(&document, &imports)?,
+            graph: parse::parse(&document, &imports, budget)?,
             canonical_text: document.to_string(),
             title: document.text_of("title").map(str::to_owned),
             field_names: properties.into_iter().flatten().map(|(name, _)| name.clone()).collect(),
         })
+    }
+
+    pub(crate) fn pattern_steps(&self) -> usize {
+        self.graph.patterns.kept_steps()
     }
 
     pub(crate) fn check_new(&self) -> Result<(), SchemaError> {

@@ -71,9 +71,12 @@ fn first_draft_with(keyword: &str) -> Draft {
     }
 }
 
-pub(super) fn parse(root: &Document, imports: &[(&str, Document)]) -> Result<Graph, SchemaError> {
-    let mut budget = Budget::default();
-    let (references, place) = References::new(root, imports, &mut budget)?;
+pub(super) fn parse(
+    root: &Document,
+    imports: &[(&str, Document)],
+    budget: &mut Budget,
+) -> Result<Graph, SchemaError> {
+    let (references, place) = References::new(root, imports, budget)?;
     let mut parser = Parser {
         references,
         budget,
@@ -117,7 +120,7 @@ fn find_meanings(graph: &mut Graph) {
 
 struct Parser<'a> {
     references: References<'a>,
-    budget: Budget,
+    budget: &'a mut Budget,
     /// The schema being read.
     place: Place<'a>,
     graph: Graph,
@@ -216,7 +219,7 @@ impl<'a> Parser<'a> {
         let lists =
             [self.read("enum", "a list", Document::as_array), self.get("const").map(std::slice::from_ref)];
         for values in lists.into_iter().flatten() {
-            let keys = values.iter().map(|value| ValueKey::new(&value.to_value(), &mut self.budget));
+            let keys = values.iter().map(|value| ValueKey::new(&value.to_value(), self.budget));
             parts.push(("enum", Shape::Enum(Box::new(keys.collect::<Result<_, _>>()?))));
         }
         for quantifier in [Quantifier::All, Quantifier::Any, Quantifier::One] {
@@ -252,7 +255,7 @@ impl<'a> Parser<'a> {
         let mut branches = IndexMap::<ValueKey, Branch>::new();
         for document in documents {
             branches
-                .entry(ValueKey::new(&document.to_value(), &mut self.budget)?)
+                .entry(ValueKey::new(&document.to_value(), self.budget)?)
                 .and_modify(|earlier| earlier.is_repeated = true)
                 .or_insert_with_key(|key| branch(self.child(document), key.text()));
         }
@@ -261,7 +264,7 @@ impl<'a> Parser<'a> {
 
     fn reference(&mut self, keyword: &str) -> Result<Option<Shape>, SchemaError> {
         let Some(reference) = self.read(keyword, "a string", Document::as_str) else { return Ok(None) };
-        let Some(target) = self.references.follow(reference, self.place, &mut self.budget)? else {
+        let Some(target) = self.references.follow(reference, self.place, self.budget)? else {
             // Clients bring the schemas of the drafts along, so nobody registers those.
             if Draft::at(reference).is_none() {
                 self.flaw(format_args!(

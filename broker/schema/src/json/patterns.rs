@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::str::Chars;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use ottla_expression::Java;
+use ottla_expression::{Cost, Java, STATES_PER_CLASS, STATES_PER_UNICODE_CLASS};
 
 use crate::error::excerpt;
 use crate::{Budget, SchemaError};
@@ -19,21 +19,25 @@ const MAX_KEPT_STEPS: usize = 1_000_000;
 
 const STEPS_PER_COMPILATION: usize = 6_000;
 const STEPS_PER_STATE: usize = 10;
+/// A look-around or the like divides a pattern, and the engine compiles each piece by itself.
+const STEPS_PER_BACKTRACKING_PART: usize = 1_000;
+/// To ignore case in a class of all characters takes 16 ms.
+const FOLDED_CHARACTERS_PER_STEP: usize = 3;
 /// The least that a match costs if the engine may have to go back and forth.
 const STEPS_PER_BACKTRACKING_MATCH: usize = 20_000;
 
-/// The states that a class like `[^a]` takes in UTF-8, and those of one like `\p{L}`.
-const STATES_PER_CLASS: usize = 10;
-const STATES_PER_UNICODE_CLASS: usize = 2_000;
 /// A class that is repeated, as in `[\p{L} ]{1,50}`, is written out up to so many states. Above that, the engine counts in a loop.
 const MAX_REPEATED_STATES: usize = 2_000;
+
+/// Positions of the `.*?` and `.*` that we put around a pattern. They add next to nothing to a match.
+const POSITIONS_AROUND: usize = 2;
 
 #[derive(Debug, Default)]
 pub(super) struct Patterns(Mutex<Kept>);
 
 #[derive(Debug, Default)]
 struct Kept {
-    compiled: HashMap<String, Arc<(Java, Estimate)>>,
+    compiled: HashMap<String, Arc<(Java, Cost)>>,
     steps: usize,
 }
 
@@ -45,13 +49,8 @@ impl Patterns {
         text: &str,
         budget: &mut Budget,
     ) -> Result<bool, SchemaError> {
-        let (engine, estimate) = &*self.compiled(pattern, budget)?;
-        let visits = text.len().saturating_mul(estimate.size.positions);
-        if estimate.backtracks {
-            budget.spend(visits.saturating_mul(8).saturating_add(STEPS_PER_BACKTRACKING_MATCH))?;
-        } else {
-            budget.spend(2 + visits / 16)?;
-        }
+        let (engine, cost) = &*self.compiled(pattern, budget)?;
+        budget.spend(steps_to_match(cost, text.len()))?;
         engine.is_match(text).map_err(|_| {
             SchemaError::TooComplex(format!(
                 "the pattern '{}' takes too long to match: simplify it",
@@ -60,7 +59,12 @@ impl Patterns {
         })
     }
 
-    fn compiled(&self, pattern: &str, budget: &mut Budget) -> Result<Arc<(Java, Estimate)>, SchemaError> {
+    /// The steps that the compiled patterns weigh. This grows as the schema is used.
+    pub(super) fn kept_steps(&self) -> usize {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).steps
+    }
+
+    fn compiled(&self, pattern: &str, budget: &mut Budget) -> Result<Arc<(Java, Cost)>, SchemaError> {
         let kept = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         budget.spend_on_bytes(pattern.len())?;
         if let Some(compiled) = kept().compiled.get(pattern) {
@@ -69,13 +73,14 @@ impl Patterns {
         let unusable = |reason: &str| {
             SchemaError::Invalid(format!("cannot use the pattern '{}': {reason}", excerpt(pattern)))
         };
-        let estimate = Estimate::of(pattern).ok_or_else(|| unusable("it is not a regular expression"))?;
-        let steps =
-            estimate.size.states.saturating_mul(STEPS_PER_STATE).saturating_add(STEPS_PER_COMPILATION);
-        budget.spend(steps)?;
-        let engine = Java::new(&format!("(?s:.*?)(?:{})(?s:.*)", estimate.with_loops(pattern)))
-            .map_err(|reason| unusable(&reason))?;
-        let compiled = Arc::new((engine, estimate));
+        let loops = find_loops(pattern).ok_or_else(|| unusable("it is not a regular expression"))?;
+        let anywhere = format!("(?s:.*?)(?:{})(?s:.*)", with_loops(pattern, &loops));
+        let cost = Java::cost(&anywhere).map_err(|reason| unusable(&reason))?;
+        let parts = cost.backtracking_parts + cost.backtracking_anchors;
+        let steps = (cost.states.saturating_add(pattern.len()).saturating_mul(STEPS_PER_STATE))
+            .saturating_add(STEPS_PER_COMPILATION + parts * STEPS_PER_BACKTRACKING_PART);
+        budget.spend(steps.saturating_add(cost.folded_characters / FOLDED_CHARACTERS_PER_STEP))?;
+        let compiled = Arc::new((Java::new(&anywhere).map_err(|reason| unusable(&reason))?, cost));
         let mut kept = kept();
         if steps <= MAX_KEPT_STEPS - kept.steps
             && kept.compiled.insert(pattern.to_owned(), Arc::clone(&compiled)).is_none()
@@ -86,98 +91,62 @@ impl Patterns {
     }
 }
 
+fn steps_to_match(cost: &Cost, text_bytes: usize) -> usize {
+    let visits = text_bytes.saturating_mul(cost.positions.saturating_sub(POSITIONS_AROUND));
+    if cost.backtracking_parts > 0 {
+        return visits.saturating_mul(8).saturating_add(STEPS_PER_BACKTRACKING_MATCH);
+    }
+    // Most patterns with `\Z` have few ways to try. The `.*` at the end adds none, since it always matches.
+    let forks = u32::try_from(cost.forks.saturating_sub(1)).unwrap_or(u32::MAX);
+    let ways = if cost.backtracking_anchors > 0 { (text_bytes + 2).saturating_pow(forks) } else { 0 };
+    2 + visits / 16 + ways.min(STEPS_PER_BACKTRACKING_MATCH)
+}
+
 /// Whether brackets, escapes and repetitions are complete. A new schema is held to no more than this,
 /// since it is the clients' engines that usually run its patterns.
 pub(super) fn is_well_formed(pattern: &str) -> bool {
-    Estimate::of(pattern).is_some()
+    find_loops(pattern).is_some()
 }
 
-/// The size of a pattern with its counted repetitions written out.
-#[derive(Debug, Clone, Copy, Default)]
-struct Size {
-    /// Characters and classes. A match may visit each of them for each byte.
-    positions: usize,
-    states: usize,
-}
-
-impl Size {
-    fn single(states: usize) -> Self {
-        Self { positions: 1, states }
-    }
-
-    fn grow(&mut self, by: Self, times: usize) {
-        self.positions = self.positions.saturating_add(by.positions.saturating_mul(times));
-        self.states = self.states.saturating_add(by.states.saturating_mul(times));
-    }
-}
-
-#[derive(Debug)]
-struct Estimate {
-    size: Size,
-    backtracks: bool,
-    /// Where the classes are that the engine must repeat in a loop.
-    loops: Vec<Range<usize>>,
-}
-
-impl Estimate {
-    fn of(pattern: &str) -> Option<Self> {
-        let mut backtracks = ["(?=", "(?!", "(?<=", "(?<!", "(?>", "*+", "++", "?+", "}+"]
-            .iter()
-            .any(|sign| pattern.contains(sign));
-        let (mut size, mut last, mut outer) = (Size::single(1), None::<Size>, Vec::new());
-        let mut characters = pattern.chars();
-        let (mut loops, mut last_class) = (Vec::new(), None);
-        while let Some(character) = characters.next() {
-            let start = pattern.len() - characters.as_str().len() - character.len_utf8();
-            let class_before = last_class.take();
-            let piece = match character {
-                '(' => {
-                    outer.push(std::mem::replace(&mut size, Size::single(1)));
-                    last = None;
-                    continue;
-                }
-                ')' => std::mem::replace(&mut size, outer.pop()?),
-                '*' | '+' if last.is_none() => return None,
-                '{' => {
-                    let (repeated, (least, most)) =
-                        (last.unwrap_or_default(), repetitions(characters.as_str()));
-                    match class_before
-                        .filter(|_| most > 1 && repeated.states.saturating_mul(most) > MAX_REPEATED_STATES)
-                    {
-                        // The engine limits how often it goes back, and with that all rounds but the first `least`.
-                        Some(class) => {
-                            loops.push(class);
-                            size.positions = size.positions.saturating_add(least);
-                        }
-                        None => size.grow(repeated, most),
-                    }
-                    Size::single(1)
-                }
-                '[' => Size::single(class_states(&mut characters)?),
-                '.' => Size::single(STATES_PER_CLASS),
-                '\\' => {
-                    backtracks |= characters.as_str().starts_with(|next| matches!(next, '1'..='9' | 'k'));
-                    escape_size(&mut characters)?
-                }
-                _ => Size::single(1),
-            };
-            size.grow(piece, 1);
-            last = Some(piece);
-            let end = pattern.len() - characters.as_str().len();
-            last_class = is_class(&pattern[start..end]).then_some(start..end);
+/// Where the classes are that the engine must repeat in a loop. `None`: the pattern is not well formed.
+///
+/// This reads a pattern only roughly, so no price may depend on it.
+fn find_loops(pattern: &str) -> Option<Vec<Range<usize>>> {
+    let (mut open_groups, mut is_group_empty) = (0_usize, true);
+    let mut characters = pattern.chars();
+    let (mut loops, mut last_class) = (Vec::new(), None::<(Range<usize>, usize)>);
+    while let Some(character) = characters.next() {
+        let start = pattern.len() - characters.as_str().len() - character.len_utf8();
+        let mut states = STATES_PER_CLASS;
+        match character {
+            '(' => open_groups += 1,
+            ')' => open_groups = open_groups.checked_sub(1)?,
+            '*' | '+' if is_group_empty => return None,
+            '{' => {
+                let most = most_repetitions(characters.as_str());
+                loops.extend(last_class.and_then(|(class, states)| {
+                    (most > 1 && states.saturating_mul(most) > MAX_REPEATED_STATES).then_some(class)
+                }));
+            }
+            '[' => states = class_states(&mut characters)?,
+            '\\' => states = escape_states(&mut characters)?,
+            _ => {}
         }
-        outer.is_empty().then_some(Self { size, backtracks: backtracks || !loops.is_empty(), loops })
+        is_group_empty = character == '(';
+        let end = pattern.len() - characters.as_str().len();
+        last_class = is_class(&pattern[start..end]).then_some((start..end, states));
     }
+    (open_groups == 0).then_some(loops)
+}
 
-    /// Puts each class of a loop into an atomic group. That matches the same character, but the engine cannot write it out.
-    fn with_loops(&self, pattern: &str) -> String {
-        let (mut changed, mut done) = (String::new(), 0);
-        for class in &self.loops {
-            changed.extend([&pattern[done..class.start], "(?>", &pattern[class.clone()], ")"]);
-            done = class.end;
-        }
-        changed + &pattern[done..]
+/// Puts each class of a loop into an atomic group. That matches the same character, but the engine cannot write it out.
+fn with_loops(pattern: &str, loops: &[Range<usize>]) -> String {
+    let (mut changed, mut done) = (String::new(), 0);
+    for class in loops {
+        changed.extend([&pattern[done..class.start], "(?>", &pattern[class.clone()], ")"]);
+        done = class.end;
     }
+    changed + &pattern[done..]
 }
 
 /// Whether a piece of a pattern stands for one character out of many.
@@ -188,25 +157,24 @@ fn is_class(piece: &str) -> bool {
             .is_some_and(|rest| rest.starts_with(['d', 'D', 's', 'S', 'w', 'W', 'p', 'P']))
 }
 
-/// The smaller and the larger count of the `2,5}` that `rest` begins with.
-fn repetitions(rest: &str) -> (usize, usize) {
+/// The larger count of the `2,5}` that `rest` begins with.
+fn most_repetitions(rest: &str) -> usize {
     let counts = rest.split(|character| !matches!(character, '0'..='9' | ',')).next().unwrap_or_default();
-    let counts = || counts.split(',').filter_map(|count| count.parse().ok());
-    (counts().min().unwrap_or(0), counts().max().unwrap_or(0))
+    counts.split(',').filter_map(|count| count.parse().ok()).max().unwrap_or(0)
 }
 
 /// Reads what follows a backslash.
-fn escape_size(characters: &mut Chars) -> Option<Size> {
+fn escape_states(characters: &mut Chars) -> Option<usize> {
     let escaped = characters.next()?;
     if escaped == 'Q' {
         let (quoted, rest) = characters.as_str().split_once("\\E").unwrap_or((characters.as_str(), ""));
         *characters = rest.chars();
-        return Some(Size { positions: quoted.len(), states: quoted.len() });
+        return Some(quoted.len());
     }
     if matches!(escaped, 'p' | 'P' | 'x') && characters.next()? == '{' {
         characters.find(|character| *character == '}')?;
     }
-    Some(Size::single(if matches!(escaped, 'p' | 'P') { STATES_PER_UNICODE_CLASS } else { STATES_PER_CLASS }))
+    Some(if matches!(escaped, 'p' | 'P') { STATES_PER_UNICODE_CLASS } else { STATES_PER_CLASS })
 }
 
 /// Reads what follows an opening square bracket.
@@ -220,7 +188,7 @@ fn class_states(characters: &mut Chars) -> Option<usize> {
         match characters.next()? {
             '[' => open += 1,
             ']' => open -= 1,
-            '\\' => states += escape_size(characters)?.states,
+            '\\' => states += escape_states(characters)?,
             member => states += member.len_utf8() - 1,
         }
     }
@@ -299,5 +267,27 @@ mod tests {
         }
         assert_eq!(patterns.is_found("0", "0", &mut Budget::new(10)), Ok(true));
         assert!(patterns.is_found(&count.to_string(), "0", &mut Budget::new(10)).is_err());
+    }
+
+    #[test]
+    fn no_spelling_hides_what_a_pattern_costs() {
+        for pattern in [
+            r"((?=a))\Q\E{1000000000000000}",
+            r"\c[|(a{999}){999}|\c]",
+            &format!("(?i){}", r"[!-\x{10FFFF}]".repeat(60)),
+            &format!("(?i){}", r"[a\W]".repeat(30)),
+            &format!("(?i){}", r"\p{Any}".repeat(60)),
+        ] {
+            assert!(matches!(is_found(pattern, "a"), Err(SchemaError::TooComplex(_))), "{pattern}");
+        }
+        let usual = r"(?i)^[a-z\d.]+@[^@\s]+[а-я]?$";
+        assert_eq!(Patterns::default().is_found(usual, "A@b", &mut Budget::new(10_000)), Ok(true));
+    }
+
+    #[test]
+    fn an_anchor_that_backtracks_costs_as_much_as_there_are_ways_to_try() {
+        let steps = |pattern| steps_to_match(&Java::cost(&format!(".*?{pattern}.*")).unwrap(), 14);
+        assert!(steps(r"^\w+\Z") < 300);
+        assert!(steps(r"(a|a)*\Zc") > STEPS_PER_BACKTRACKING_MATCH);
     }
 }

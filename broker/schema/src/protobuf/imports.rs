@@ -8,7 +8,7 @@ use super::symbols::Symbols;
 use super::syntax::{File, ImportKind};
 use super::{built_in, descriptor, text};
 use crate::error::excerpt;
-use crate::{Import, SchemaError};
+use crate::{Budget, Import, SchemaError};
 
 pub(super) struct Imported {
     pub symbols: Symbols,
@@ -21,6 +21,7 @@ pub(super) fn load(
     main: &File,
     references: &[Import],
     count: &mut ElementCount,
+    budget: &mut Budget,
 ) -> Result<Imported, SchemaError> {
     let texts: BTreeMap<&str, &str> =
         references.iter().map(|import| (&*import.name, &*import.text)).collect();
@@ -35,7 +36,7 @@ pub(super) fn load(
             continue;
         };
         let file = match descriptor::from_base64(source) {
-            Some(bytes) => descriptor::read(&bytes, None, count),
+            Some(bytes) => descriptor::read(&bytes, None, count, budget),
             None => text::parse(source, count),
         };
         let file = file.map_err(|error| in_import(&path, error))?;

@@ -1,6 +1,6 @@
 //! What keeps a hostile schema or value from taking the stack, the memory or the processor.
 
-use crate::SchemaError;
+use crate::{Budget, SchemaError};
 
 /// How deep declarations and the values of their options nest. `protoc` stops at 32 messages.
 pub(super) const MAX_NESTING: usize = 40;
@@ -21,6 +21,9 @@ pub(super) const MAX_VALUE_DEPTH: usize = 60;
 /// The most problems that a comparison lists.
 pub(super) const MAX_PROBLEMS: usize = 100;
 
+/// Reading and linking one element, and its memory.
+const STEPS_PER_ELEMENT: usize = 12;
+
 /// Counts towards [`MAX_ELEMENTS`] and [`MAX_TOTAL_NAME_BYTES`].
 #[derive(Debug, Default)]
 pub(super) struct ElementCount {
@@ -29,6 +32,18 @@ pub(super) struct ElementCount {
 }
 
 impl ElementCount {
+    /// Counts the elements of `work` and pays for them, even if it fails. The limits bound what it can do before that.
+    pub(super) fn paid<Done>(
+        budget: &mut Budget,
+        work: impl FnOnce(&mut Self, &mut Budget) -> Result<Done, SchemaError>,
+    ) -> Result<Done, SchemaError> {
+        let mut count = Self::default();
+        let outcome = work(&mut count, budget);
+        let payment =
+            budget.spend(count.elements * STEPS_PER_ELEMENT).and(budget.spend_on_bytes(count.name_bytes));
+        outcome.and_then(|done| payment.map(|()| done))
+    }
+
     /// Admits one more element, which lies `depth` levels deep.
     pub(super) fn admit(&mut self, depth: usize) -> Result<(), SchemaError> {
         self.elements += 1;

@@ -50,29 +50,42 @@ pub(crate) struct ProtobufSchema {
 }
 
 impl ProtobufSchema {
+    fn parse(source: &str, imports: &[Import]) -> Result<Self, SchemaError> {
+        Self::parse_within(source, imports, &mut Budget::default())
+    }
+
     /// `source` is the text of a file, or a `FileDescriptorProto` in base64.
-    pub(crate) fn parse(source: &str, imports: &[Import]) -> Result<Self, SchemaError> {
+    pub(crate) fn parse_within(
+        source: &str,
+        imports: &[Import],
+        budget: &mut Budget,
+    ) -> Result<Self, SchemaError> {
         let Some(bytes) = descriptor::from_base64(source) else {
-            return Self::link(imports, |count| text::parse(source, count));
+            return Self::link(imports, budget, |count, _| text::parse(source, count));
         };
         // A descriptor has its options by number, and may itself declare them: so it is read twice.
-        let bare = Self::link(imports, |count| descriptor::read(&bytes, None, count))?;
-        let printed =
-            text::print(&descriptor::read(&bytes, Some(&bare.symbols), &mut ElementCount::default())?);
+        let bare =
+            Self::link(imports, budget, |count, budget| descriptor::read(&bytes, None, count, budget))?;
+        let printed = text::print(&ElementCount::paid(budget, |count, budget| {
+            descriptor::read(&bytes, Some(&bare.symbols), count, budget)
+        })?);
         drop(bare);
+        budget.spend_on_bytes(printed.len())?;
         // The text is what gets stored, so it is the text that must be valid.
-        Self::link(imports, |count| text::parse(&printed, count))
+        Self::link(imports, budget, |count, _| text::parse(&printed, count))
     }
 
     fn link(
         imports: &[Import],
-        read: impl FnOnce(&mut ElementCount) -> Result<File, SchemaError>,
+        budget: &mut Budget,
+        read: impl FnOnce(&mut ElementCount, &mut Budget) -> Result<File, SchemaError>,
     ) -> Result<Self, SchemaError> {
-        let mut count = ElementCount::default();
-        let file = read(&mut count)?;
-        let Imported { mut symbols, missing } = imports::load(&file, imports, &mut count)?;
-        let Linked { package, flaw } = linker::link(&file, false, &mut symbols, &mut count)?;
-        Ok(Self { file, symbols, package, missing_imports: missing, flaw })
+        ElementCount::paid(budget, |count, budget| {
+            let file = read(count, budget)?;
+            let Imported { mut symbols, missing } = imports::load(&file, imports, count, budget)?;
+            let Linked { package, flaw } = linker::link(&file, false, &mut symbols, count)?;
+            Ok(Self { file, symbols, package, missing_imports: missing, flaw })
+        })
     }
 
     pub(crate) fn check_new(&self) -> Result<(), SchemaError> {

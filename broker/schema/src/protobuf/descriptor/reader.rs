@@ -23,8 +23,9 @@ pub(in crate::protobuf) fn read(
     bytes: &[u8],
     symbols: Option<&Symbols>,
     count: &mut ElementCount,
+    budget: &mut Budget,
 ) -> Result<File, SchemaError> {
-    let mut reader = Reader { symbols, count, budget: Budget::default(), depth: 0, is_proto3: false };
+    let mut reader = Reader { symbols, count, budget, depth: 0, is_proto3: false };
     reader.file(bytes).map_err(|error| match error {
         SchemaError::TooComplex(_) => error,
         _ => SchemaError::Invalid(format!(
@@ -74,7 +75,7 @@ type Nested = IndexMap<String, Option<Message>>;
 struct Reader<'a> {
     symbols: Option<&'a Symbols>,
     count: &'a mut ElementCount,
-    budget: Budget,
+    budget: &'a mut Budget,
     depth: usize,
     is_proto3: bool,
 }
@@ -83,7 +84,7 @@ impl Reader<'_> {
     fn node<'b>(&mut self, mut bytes: &'b [u8]) -> Result<Node<'b>, SchemaError> {
         let mut fields = Vec::new();
         while !bytes.is_empty() {
-            fields.push(wire::take_field(&mut bytes, &mut self.budget)?);
+            fields.push(wire::take_field(&mut bytes, self.budget)?);
         }
         Ok(Node(fields))
     }
@@ -120,7 +121,7 @@ impl Reader<'_> {
         if parts.is_empty() {
             return Ok(Vec::new());
         }
-        options::read(&parts, holder, self.symbols, self.count, &mut self.budget)
+        options::read(&parts, holder, self.symbols, self.count, self.budget)
     }
 
     fn file(&mut self, bytes: &[u8]) -> Result<File, SchemaError> {
