@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 use ottla_coordinator_runtime::peers::{Peers, PeersError};
+use ottla_partitions::replication::answer_memory::on_behalf_of;
 use ottla_partitions::replication::peer::PeerError;
+use ottla_security::turns::Asker;
 use ottla_wire::between_brokers::Relay;
 use ottla_wire::decode::Decoder;
 use ottla_wire::encode::Encoder;
@@ -27,7 +29,7 @@ impl BrokerContext {
     /// Sends a request to a broker, which can be this one, at most once.
     ///
     /// Each call needs a connection for as long as it lasts. Clients share these connections, so a quota does not mute them: the caller
-    /// has to make the client wait for `throttle_time_ms`.
+    /// has to make the client wait for `throttle_time_ms`. A large response waits until the client has room for it.
     pub async fn relay<R: Request>(
         &self,
         broker: i32,
@@ -48,6 +50,6 @@ impl BrokerContext {
             }
             R::Response::decode(decoder, version)
         };
-        self.relays.ask_once(&self.replicas, broker, &relay, read).await
+        on_behalf_of(Asker::from(identity), self.relays.ask_once(&self.replicas, broker, &relay, read)).await
     }
 }

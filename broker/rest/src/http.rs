@@ -106,9 +106,20 @@ impl Call {
 
     /// Builds a response whose size depends on the cluster, and not on the request.
     pub(crate) async fn list<T: Serialize>(&self, build: impl FnOnce() -> T) -> Result<Response> {
+        self.list_of(0, build).await
+    }
+
+    /// The same, from data that the request holds while it waits for its turn. `data_bytes` counts from now on.
+    pub(crate) async fn list_of<T: Serialize>(
+        &self,
+        data_bytes: usize,
+        build: impl FnOnce() -> T,
+    ) -> Result<Response> {
+        let mut held = Held::default();
+        self.client.hold(&mut held, data_bytes)?;
         self.client
             .compute(|| {
-                let (mut bytes, mut held) = (Vec::new(), Held::default());
+                let mut bytes = Vec::new();
                 json::write(&build(), &mut bytes);
                 self.client.hold(&mut held, bytes.len())?;
                 Ok(Response::new(Bytes::from_owner(Counted { bytes, _held: held }).into()))

@@ -1,5 +1,7 @@
 //! Answers of the console's API: JSON, and errors as `{"error": {"code", "message", "hint"}}` with Kafka's name of the code.
 
+use std::io;
+
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use ottla_registry::Refusal;
@@ -8,6 +10,9 @@ use serde_json::{Value, json};
 use tonic::{Code, Status};
 
 use super::peers::AskError;
+
+/// Bytes of JSON in an answer. The largest ordinary one is a page of messages, with 12 MiB before they are encoded.
+const JSON_BYTES_MAX: usize = 32 << 20;
 
 /// An answer that worked.
 pub(super) type Answer = Result<Json, ApiError>;
@@ -19,7 +24,30 @@ pub(super) struct Json(pub(super) Value);
 impl IntoResponse for Json {
     fn into_response(self) -> Response {
         let kind = [(header::CONTENT_TYPE, "application/json; charset=utf-8")];
-        (kind, self.0.to_string()).into_response()
+        let mut written = Limited(Vec::new());
+        if serde_json::to_writer(&mut written, &self.0).is_err() {
+            let message = format!("the response would be larger than {JSON_BYTES_MAX} bytes");
+            let hint = "ask for less with \"size\" or \"limit\"".to_owned();
+            return ApiError { hint, ..ApiError::invalid(message) }.into_response();
+        }
+        (kind, written.0).into_response()
+    }
+}
+
+/// Takes at most [`JSON_BYTES_MAX`]. Clients choose many of the strings in an answer, and JSON can make them six times as long.
+struct Limited(Vec<u8>);
+
+impl io::Write for Limited {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.0.len() + bytes.len() > JSON_BYTES_MAX {
+            return Err(io::ErrorKind::FileTooLarge.into());
+        }
+        self.0.extend_from_slice(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 
@@ -217,6 +245,12 @@ impl IntoResponse for ApiError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_answer_has_a_limit() {
+        let status = |bytes| Json(Value::String("x".repeat(bytes))).into_response().status();
+        assert_eq!((status(1_000), status(JSON_BYTES_MAX)), (StatusCode::OK, StatusCode::BAD_REQUEST));
+    }
 
     #[test]
     fn a_refusal_of_the_admin_plane_keeps_its_code_and_hint() {

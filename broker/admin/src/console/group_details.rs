@@ -1,7 +1,7 @@
 //! Details of groups from their coordinators: members, assignments, committed offsets. Each broker gets one request for all of
 //! its groups.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use futures_util::future::join_all;
@@ -30,8 +30,11 @@ const SHARE_GROUP_OFFSETS_VERSION: i16 = 1;
 const OFFSET_FETCH_VERSION: i16 = 9;
 /// The member epoch of somebody who is no member.
 const NO_EPOCH: i32 = -1;
-/// Assigned partitions that are shown for one group, and members that are named for one partition.
-const ASSIGNED_MAX: usize = 100_000;
+/// Topics and partitions that are read of the assignments of one group.
+pub(super) const ASSIGNED_MAX: usize = 100_000;
+/// Bytes that are shown of a name that a client chooses. It can have 32 KB, and a page can repeat it 4,000 times.
+pub(super) const NAME_BYTES_MAX: usize = 256;
+/// Members that are named for one partition.
 const READERS_MAX: usize = 20;
 /// A larger assignment of a classic member is not read. This is enough for all that can be shown.
 const ASSIGNMENT_BYTES_MAX: usize = 1 << 20;
@@ -48,7 +51,8 @@ pub(super) struct Detail {
 #[derive(Debug)]
 pub(super) struct Committed {
     pub(super) offset: i64,
-    pub(super) metadata: String,
+    /// A slice of the coordinator's answer, which is counted. A copy would not be.
+    pub(super) metadata: Text,
     /// What the coordinator says is left; else it is what lies between the offset and the end.
     left: Option<i64>,
 }
@@ -73,7 +77,47 @@ pub(super) struct Member {
 /// A group's id, its assignor, its members.
 type Described = (Text, String, Vec<Member>);
 
+/// The text, or its beginning and an ellipsis.
+pub(super) fn shortened(text: Text, bytes_max: usize) -> Text {
+    if text.as_bytes().len() <= bytes_max {
+        return text;
+    }
+    let whole = text.as_str();
+    let beginning = (0..=bytes_max).rev().find_map(|end| whole.get(..end)).unwrap_or_default();
+    format!("{beginning}…").into()
+}
+
+/// Takes as much of an assignment as is `left` for its group. A topic counts too, because it takes memory without any partition.
+fn within<Partitions: IntoIterator<Item = i32>>(
+    left: &mut usize,
+    topics: impl Iterator<Item = (Text, Partitions)>,
+) -> Vec<(Text, Vec<i32>)> {
+    let take = |(topic, partitions): (Text, Partitions)| {
+        *left = left.checked_sub(1)?;
+        let partitions: Vec<i32> = partitions.into_iter().take(*left).collect();
+        *left -= partitions.len();
+        Some((topic, partitions))
+    };
+    topics.map_while(take).collect()
+}
+
+/// Reads the members of one group, with at most `assigned_max` topics and partitions in all.
+fn members<Raw>(raw: Vec<Raw>, assigned_max: usize, read: impl Fn(Raw, &mut usize) -> Member) -> Vec<Member> {
+    let mut left = assigned_max;
+    raw.into_iter().map(|member| read(member, &mut left).with_short_names()).collect()
+}
+
 impl Member {
+    fn with_short_names(self) -> Self {
+        let short = |name| shortened(name, NAME_BYTES_MAX);
+        Self {
+            id: short(self.id),
+            instance_id: self.instance_id.map(short),
+            client_id: short(self.client_id),
+            ..self
+        }
+    }
+
     /// Topics that the caller may not see are left out.
     pub(super) fn shown(&self, seen: &impl Fn(&Text) -> bool) -> Value {
         let assigned: Vec<Value> = self
@@ -112,8 +156,10 @@ impl Detail {
     pub(super) fn readers(&self) -> BTreeMap<(Text, i32), Vec<&str>> {
         let mut readers: BTreeMap<(Text, i32), Vec<&str>> = BTreeMap::new();
         for member in self.members.iter().flatten() {
+            // An assignment can name a partition many times.
+            let mut seen = BTreeSet::new();
             for (topic, partitions) in &member.assigned {
-                for partition in partitions {
+                for partition in partitions.iter().filter(|partition| seen.insert((topic, **partition))) {
                     let known = readers.entry((topic.clone(), *partition)).or_default();
                     known.extend((known.len() < READERS_MAX).then_some(&*member.client_id));
                 }
@@ -123,41 +169,43 @@ impl Detail {
     }
 }
 
-impl From<consumer_group_describe_response::Member> for Member {
-    fn from(member: consumer_group_describe_response::Member) -> Self {
-        let topics = member.assignment.topic_partitions.into_iter();
-        Self {
-            id: member.member_id,
-            instance_id: member.instance_id,
-            client_id: member.client_id,
-            host: member.client_host,
-            epoch: Some(member.member_epoch),
-            assigned: topics.map(|topic| (topic.topic_name, topic.partitions)).collect(),
-        }
+fn of_consumer(member: consumer_group_describe_response::Member, left: &mut usize) -> Member {
+    let topics = member.assignment.topic_partitions.into_iter();
+    Member {
+        id: member.member_id,
+        instance_id: member.instance_id,
+        client_id: member.client_id,
+        host: member.client_host,
+        epoch: Some(member.member_epoch),
+        assigned: within(left, topics.map(|topic| (topic.topic_name, topic.partitions))),
     }
 }
 
-impl From<share_group_describe_response::Member> for Member {
-    fn from(member: share_group_describe_response::Member) -> Self {
-        let topics = member.assignment.topic_partitions.into_iter();
-        Self {
-            id: member.member_id,
-            instance_id: None,
-            client_id: member.client_id,
-            host: member.client_host,
-            epoch: Some(member.member_epoch),
-            assigned: topics.map(|topic| (topic.topic_name, topic.partitions)).collect(),
-        }
+fn of_share(member: share_group_describe_response::Member, left: &mut usize) -> Member {
+    let topics = member.assignment.topic_partitions.into_iter();
+    Member {
+        id: member.member_id,
+        instance_id: None,
+        client_id: member.client_id,
+        host: member.client_host,
+        epoch: Some(member.member_epoch),
+        assigned: within(left, topics.map(|topic| (topic.topic_name, topic.partitions))),
     }
 }
 
 /// A member of a streams group: what it reads are the sources of its active tasks.
-fn of_streams(member: streams_group_describe_response::Member, sources: &HashMap<Text, Vec<Text>>) -> Member {
+fn of_streams(
+    member: streams_group_describe_response::Member,
+    sources: &HashMap<Text, Vec<Text>>,
+    left: &mut usize,
+) -> Member {
     let mut assigned: BTreeMap<Text, Vec<i32>> = BTreeMap::new();
-    for task in member.assignment.active_tasks {
-        for topic in sources.get(&task.subtopology_id).into_iter().flatten() {
-            assigned.entry(topic.clone()).or_default().extend(&task.partitions);
-        }
+    let topics = member.assignment.active_tasks.iter().flat_map(|task| {
+        let topics = sources.get(&task.subtopology_id).into_iter().flatten();
+        topics.map(|topic| (topic.clone(), task.partitions.iter().copied()))
+    });
+    for (topic, partitions) in within(left, topics) {
+        assigned.entry(topic).or_default().extend(partitions);
     }
     Member {
         id: member.member_id,
@@ -181,9 +229,9 @@ fn sources(topology: Option<streams_group_describe_response::Topology>) -> HashM
 }
 
 /// A member of the older protocol; what is no consumer's assignment only its own clients can read.
-fn classic(member: describe_groups_response::Member, of_consumers: bool) -> Member {
-    let bytes =
-        Some(&member.member_assignment).filter(|bytes| of_consumers && bytes.len() <= ASSIGNMENT_BYTES_MAX);
+fn classic(member: describe_groups_response::Member, of_consumers: bool, left: &mut usize) -> Member {
+    let bytes = Some(&member.member_assignment)
+        .filter(|bytes| of_consumers && *left > 0 && bytes.len() <= ASSIGNMENT_BYTES_MAX);
     let assignment =
         bytes.and_then(|bytes| decode_consumer_protocol::<ConsumerProtocolAssignment>(bytes).ok());
     let topics = assignment.map(|assignment| assignment.assigned_partitions).unwrap_or_default();
@@ -193,13 +241,19 @@ fn classic(member: describe_groups_response::Member, of_consumers: bool) -> Memb
         client_id: member.client_id,
         host: member.client_host,
         epoch: None,
-        assigned: topics.into_iter().map(|topic| (topic.topic, topic.partitions)).collect(),
+        assigned: within(left, topics.into_iter().map(|topic| (topic.topic, topic.partitions))),
     }
 }
 
 impl Console {
-    /// Asks the coordinators of these groups. A group whose coordinator does not answer is not in the result.
-    pub(super) async fn details(&self, context: &Arc<BrokerContext>, groups: &[Listed]) -> Details {
+    /// Asks the coordinators of these groups. A group whose coordinator does not answer is not in the result. Reads at most
+    /// `assigned_max` topics and partitions of each group's assignments.
+    pub(super) async fn details(
+        &self,
+        context: &Arc<BrokerContext>,
+        groups: &[Listed],
+        assigned_max: usize,
+    ) -> Details {
         let mut by_broker: BTreeMap<i32, Vec<&Listed>> = BTreeMap::new();
         for group in groups {
             by_broker.entry(group.coordinator).or_default().push(group);
@@ -213,10 +267,10 @@ impl Console {
             let (share, streams) = (of_kind("share"), of_kind("streams"));
             let with_offsets: Vec<Text> = classic.iter().chain(&consumer).chain(&streams).cloned().collect();
             tokio::join!(
-                self.classic_groups(context, broker, classic),
-                self.consumer_groups(context, broker, consumer),
-                self.share_groups(context, broker, share.clone()),
-                self.streams_groups(context, broker, streams),
+                self.classic_groups(context, broker, classic, assigned_max),
+                self.consumer_groups(context, broker, consumer, assigned_max),
+                self.share_groups(context, broker, share.clone(), assigned_max),
+                self.streams_groups(context, broker, streams, assigned_max),
                 self.committed(context, broker, with_offsets),
                 self.delivered(context, broker, share),
             )
@@ -256,13 +310,15 @@ impl Console {
         context: &Arc<BrokerContext>,
         broker: i32,
         groups: Vec<Text>,
+        assigned_max: usize,
     ) -> Vec<Described> {
         let request = |groups| DescribeGroupsRequest { groups, include_authorized_operations: false };
         let answer = self.ask(context, broker, groups, DESCRIBE_GROUPS_VERSION, request).await;
         let fits = answer.groups.into_iter().filter(|group| group.error_code == 0);
         fits.map(|group| {
             let of_consumers = &*group.protocol_type == "consumer";
-            let members = group.members.into_iter().map(|member| classic(member, of_consumers)).collect();
+            let members =
+                members(group.members, assigned_max, |member, left| classic(member, of_consumers, left));
             (group.group_id, group.protocol_data.to_string(), members)
         })
         .collect()
@@ -273,12 +329,13 @@ impl Console {
         context: &Arc<BrokerContext>,
         broker: i32,
         groups: Vec<Text>,
+        assigned_max: usize,
     ) -> Vec<Described> {
         let request =
             |group_ids| ConsumerGroupDescribeRequest { group_ids, include_authorized_operations: false };
         let answer = self.ask(context, broker, groups, CONSUMER_GROUP_DESCRIBE_VERSION, request).await;
         let fits = answer.groups.into_iter().filter(|group| group.error_code == 0);
-        let members = |members: Vec<_>| members.into_iter().map(Member::from).collect();
+        let members = |raw| members(raw, assigned_max, of_consumer);
         fits.map(|group| (group.group_id, group.assignor_name.to_string(), members(group.members))).collect()
     }
 
@@ -287,12 +344,13 @@ impl Console {
         context: &Arc<BrokerContext>,
         broker: i32,
         groups: Vec<Text>,
+        assigned_max: usize,
     ) -> Vec<Described> {
         let request =
             |group_ids| ShareGroupDescribeRequest { group_ids, include_authorized_operations: false };
         let answer = self.ask(context, broker, groups, SHARE_GROUP_DESCRIBE_VERSION, request).await;
         let fits = answer.groups.into_iter().filter(|group| group.error_code == 0);
-        let members = |members: Vec<_>| members.into_iter().map(Member::from).collect();
+        let members = |raw| members(raw, assigned_max, of_share);
         fits.map(|group| (group.group_id, group.assignor_name.to_string(), members(group.members))).collect()
     }
 
@@ -301,13 +359,15 @@ impl Console {
         context: &Arc<BrokerContext>,
         broker: i32,
         groups: Vec<Text>,
+        assigned_max: usize,
     ) -> Vec<Described> {
         let request = |group_ids| StreamsGroupDescribeRequest { group_ids, ..Default::default() };
         let answer = self.ask(context, broker, groups, STREAMS_GROUP_DESCRIBE_VERSION, request).await;
         let fits = answer.groups.into_iter().filter(|group| group.error_code == 0);
         fits.map(|group| {
             let sources = sources(group.topology);
-            let members = group.members.into_iter().map(|member| of_streams(member, &sources)).collect();
+            let members =
+                members(group.members, assigned_max, |member, left| of_streams(member, &sources, left));
             (group.group_id, String::new(), members)
         })
         .collect()
@@ -332,7 +392,7 @@ impl Console {
                 let known = topic.partitions.into_iter();
                 for one in known.filter(|one| one.error_code == 0 && one.start_offset >= 0) {
                     let left = Some(one.lag).filter(|lag| *lag >= 0);
-                    let delivered = Committed { offset: one.start_offset, metadata: String::new(), left };
+                    let delivered = Committed { offset: one.start_offset, metadata: Text::new(), left };
                     offsets.insert((topic.topic_name.clone(), one.partition_index), delivered);
                 }
             }
@@ -363,7 +423,7 @@ impl Console {
             let mut offsets = BTreeMap::new();
             for topic in group.topics {
                 for one in topic.partitions.into_iter().filter(|one| one.committed_offset >= 0) {
-                    let metadata = one.metadata.map(|text| text.to_string()).unwrap_or_default();
+                    let metadata = one.metadata.unwrap_or_default();
                     let committed = Committed { offset: one.committed_offset, metadata, left: None };
                     offsets.insert((topic.name.clone(), one.partition_index), committed);
                 }
@@ -380,11 +440,53 @@ mod tests {
 
     use super::*;
 
+    /// A classic member with so many entries that all assign these partitions of one topic.
+    fn assigned(entries: usize, partitions: &[i32]) -> describe_groups_response::Member {
+        let count = |count: usize| i32::try_from(count).unwrap().to_be_bytes();
+        let mut entry = [&[0, 1, b't'][..], &count(partitions.len())].concat();
+        entry.extend(partitions.iter().flat_map(|index| index.to_be_bytes()));
+        let bytes = [&[0, 0][..], &count(entries), &entry.repeat(entries), &count(0)].concat();
+        describe_groups_response::Member { member_assignment: bytes.into(), ..Default::default() }
+    }
+
+    fn items(members: &[Member]) -> usize {
+        members.iter().flat_map(|member| &member.assigned).map(|(_, partitions)| 1 + partitions.len()).sum()
+    }
+
+    #[test]
+    fn a_reader_is_named_once_and_briefly() {
+        let member =
+            describe_groups_response::Member { client_id: "€".repeat(10_000).into(), ..assigned(20, &[0]) };
+        let members = members(vec![member], ASSIGNED_MAX, |member, left| classic(member, true, left));
+        let detail = Detail { members: Some(members), ..Detail::default() };
+        let name = format!("{}…", "€".repeat(NAME_BYTES_MAX / 3));
+        assert_eq!(detail.readers().into_values().collect::<Vec<_>>(), [[name.as_str()]]);
+    }
+
+    #[test]
+    fn the_assignments_of_a_group_share_one_budget() {
+        for (assigned_max, expected) in [(0, 0), (150, 150), (ASSIGNED_MAX, 300)] {
+            let read = members(vec![assigned(100, &[]); 3], assigned_max, |member, left| {
+                classic(member, true, left)
+            });
+            assert_eq!((read.len(), items(&read)), (3, expected));
+        }
+        let sources =
+            HashMap::from([(Text::new(), (0..100).map(|index| index.to_string().into()).collect())]);
+        let mut member = streams_group_describe_response::Member::default();
+        member.assignment.active_tasks.resize_with(1, Default::default);
+        member.assignment.active_tasks[0].partitions = (0..100).collect();
+        assert_eq!(
+            items(&members(vec![member; 3], 150, |member, left| of_streams(member, &sources, left))),
+            150
+        );
+    }
+
     #[test]
     fn only_assigned_partitions_that_exist_become_rows() {
         let member = |_| Member {
             assigned: ["no such topic", TOPIC].map(|topic| (topic.into(), (-5..10_000).collect())).into(),
-            ..classic(describe_groups_response::Member::default(), true)
+            ..classic(describe_groups_response::Member::default(), true, &mut 0)
         };
         let mut detail = Detail { members: Some((0..50).map(member).collect()), ..Detail::default() };
         detail.keep_existing(&image(1, 1, 1, (0, 0), &[1]));

@@ -19,6 +19,7 @@ use ottla_security::turns::Asker;
 
 use super::answer::ApiError;
 use super::login::Caller;
+use super::peers::CALLER;
 use super::{BODY_BYTES_MAX, Console};
 use crate::http::{BASIC_CHALLENGE, HttpCaller, sites};
 
@@ -59,13 +60,14 @@ pub(super) async fn api(
                     .into_response();
             };
             let mut request = Request::from_parts(head, Body::from(body));
-            let turn = tokio::time::timeout(TURN_MAX, console.turns.take(&asker(&caller))).await;
+            let asker = asker(&caller);
+            let turn = tokio::time::timeout(TURN_MAX, console.turns.take(&asker)).await;
             let Ok(Ok(_turn)) = turn else {
                 return ApiError::busy("the console is busy: too many requests at the same time")
                     .into_response();
             };
             request.extensions_mut().insert(caller);
-            hold(&from.unread, next.run(request).await).await
+            hold(&from.unread, CALLER.scope(asker, next.run(request)).await).await
         }
         Err(error) => {
             let is_unknown = error.is_unauthenticated();
@@ -83,7 +85,7 @@ pub(super) async fn api(
 /// Counts an answer until the caller has read it: it can have 10 MB. A connection that does not read is closed.
 async fn hold(unread: &Arc<Unread>, response: Response) -> Response {
     let (head, body) = response.into_parts();
-    // It is complete, and has no limit of its own.
+    // It is complete, and `Json` has limited its size.
     let held = to_bytes(body, usize::MAX).await.ok().and_then(|bytes| unread.hold(bytes));
     match held {
         Some(bytes) => Response::from_parts(head, Body::from(bytes)),

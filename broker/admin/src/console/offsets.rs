@@ -171,7 +171,7 @@ impl Console {
                 }
                 for topic in answer.iter().flat_map(|answer| &answer.results).flat_map(|dir| &dir.topics) {
                     let size: i64 = topic.partitions.iter().map(|one| one.partition_size).sum();
-                    *bytes.entry(topic.name.clone()).or_default() += size;
+                    *bytes.entry(topic.name.detached()).or_default() += size;
                 }
             }
         }

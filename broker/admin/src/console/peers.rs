@@ -11,12 +11,19 @@ use ottla_wire::messages::Request;
 use parking_lot::Mutex;
 
 use ottla_api::context::BrokerContext;
+use ottla_partitions::replication::answer_memory::on_behalf_of;
 use ottla_partitions::replication::peer::{Peer, PeerError};
+use ottla_security::turns::Asker;
 
 /// Idle connections that are kept for each broker.
 const IDLE_MAX: usize = 4;
 /// A broker that does not answer within this time is left out.
 const TIMEOUT: Duration = Duration::from_secs(3);
+
+tokio::task_local! {
+    /// Whose request this task serves.
+    pub(super) static CALLER: Asker;
+}
 
 /// The connections that are not in use.
 #[derive(Debug, Default)]
@@ -35,8 +42,20 @@ pub(super) enum AskError {
 }
 
 impl Peers {
-    /// Asks a broker. A connection that was idle may have been closed: then a new one is tried.
+    /// Asks a broker. A large answer waits until the caller has room for it.
     pub(super) async fn call<R: Request>(
+        &self,
+        context: &Arc<BrokerContext>,
+        broker: i32,
+        request: &R,
+        version: i16,
+    ) -> Result<R::Response, AskError> {
+        let caller = CALLER.try_with(Asker::clone).unwrap_or_else(|_| Asker::new("", "console"));
+        on_behalf_of(caller, Box::pin(self.ask(context, broker, request, version))).await
+    }
+
+    /// A connection that was idle may have been closed: then a new one is tried.
+    async fn ask<R: Request>(
         &self,
         context: &Arc<BrokerContext>,
         broker: i32,

@@ -10,6 +10,7 @@
 //! | [`isr_updates`] | sends ISR proposals to the controller in batches |
 //! | `predecessors` | asks earlier leaders whether they know the current one |
 
+pub mod answer_memory;
 pub mod directory_updates;
 pub mod fetcher;
 pub mod isr_updates;

@@ -23,6 +23,8 @@ use ottla_security::PeerSecurity;
 use ottla_security::peer::PeerStream;
 use ottla_security::sasl::client::ClientAuthentication;
 
+use super::answer_memory::{self, Reserved};
+
 /// Largest answer of another broker, in bytes. A fetch returns at most `max_bytes` and one more batch; a larger answer cannot be
 /// Kafka's protocol.
 const ANSWER_BYTES_MAX: usize = 2 * crate::rules::BATCH_BYTES_MAX;
@@ -114,6 +116,8 @@ pub struct Peer {
     /// What has arrived of the next length (4 bytes) or, with `frame_length`, of the next answer.
     incoming: BytesMut,
     frame_length: Option<usize>,
+    /// The room for the next answer, if it is read on behalf of a client.
+    reserved: Option<Reserved>,
 }
 
 impl Peer {
@@ -149,6 +153,7 @@ impl Peer {
             unanswered: VecDeque::new(),
             incoming: BytesMut::new(),
             frame_length: None,
+            reserved: None,
         };
         peer.log_in().await?;
         Ok(peer)
@@ -276,6 +281,13 @@ impl Peer {
         loop {
             let wanted = self.frame_length.unwrap_or(LENGTH_BYTES);
             if self.incoming.len() < wanted {
+                if self.incoming.is_empty() && self.reserved.is_none() {
+                    self.reserved = answer_memory::reserve(wanted).await;
+                    if self.reserved.is_some() {
+                        // A buffer that grows in steps could take twice what is counted.
+                        self.incoming.reserve(wanted);
+                    }
+                }
                 let missing = wanted - self.incoming.len();
                 self.incoming.reserve(missing.min(READ_STEP_BYTES));
                 let read = (&mut self.stream).take(missing as u64).read_buf(&mut self.incoming).await;
@@ -286,7 +298,10 @@ impl Peer {
             }
             let arrived = std::mem::take(&mut self.incoming).freeze();
             if self.frame_length.take().is_some() {
-                return Ok(arrived);
+                return Ok(match self.reserved.take() {
+                    Some(reserved) => reserved.attach(arrived),
+                    None => arrived,
+                });
             }
             let length = arrived.first_chunk().map_or(-1, |length| i32::from_be_bytes(*length));
             let length = usize::try_from(length).ok().filter(|length| *length <= ANSWER_BYTES_MAX);

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::records::{self, DEFAULT_TIMEOUT};
 use crate::client::{Client, partition_of, retry};
 use crate::consumer::fetch::{Edge, Isolation, ReadOptions, edges_of};
-use crate::consumer::{Instance, Settings, Subscription, TopicPartition, matching_topics};
+use crate::consumer::{Commits, Instance, Settings, Subscription, TopicPartition, matching_topics};
 use crate::error::{Code, RestError, Result};
 use crate::format::Format;
 use crate::http::{self, Call};
@@ -308,7 +308,7 @@ async fn commit(call: &Call, instance: &Instance) -> Result<Response> {
 async fn committed(call: &Call, instance: &Instance) -> Result<Response> {
     let partitions = partitions(call, Operation::Describe).await?;
     let found = retry(|| instance.group.committed(&call.client, &partitions)).await?;
-    call.list(|| {
+    call.list_of(json_bytes_max(&found), || {
         let entries = found.into_iter().map(|((topic, index), (offset, metadata))| {
             json!({ "topic": &*topic, "partition": index, "offset": offset, "metadata": metadata })
         });
@@ -317,9 +317,29 @@ async fn committed(call: &Call, instance: &Instance) -> Result<Response> {
     .await
 }
 
+/// The most that these offsets can take as JSON, which is more than they take now.
+fn json_bytes_max(offsets: &Commits) -> usize {
+    /// The keys, numbers and punctuation of an entry.
+    const ENTRY_BYTES: usize = 100;
+    /// A control character becomes `\u0001`.
+    const ESCAPE_BYTES: usize = 6;
+    offsets
+        .iter()
+        .map(|((topic, _), (_, metadata))| ENTRY_BYTES + topic.len() + ESCAPE_BYTES * metadata.len())
+        .sum()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn offsets_count_as_much_as_their_json_can_take() {
+        let metadata = "\u{1}".repeat(4_096);
+        let entry = json!({ "topic": "t", "partition": i32::MAX, "offset": i64::MAX, "metadata": metadata });
+        let offsets = Commits::from([(("t".into(), i32::MAX), (i64::MAX, metadata))]);
+        assert!(json_bytes_max(&offsets) >= json!({ "offsets": [entry] }).to_string().len());
+    }
 
     fn check(text: &str) -> Result<(String, Settings)> {
         crate::json::parse::<NewInstance>(text.as_bytes())?.check()

@@ -95,8 +95,10 @@ async fn describe(cluster: &mut Cluster, name: &str) -> Result<GroupDocument, Fa
     let is_share = described.group_type == "share";
     let dead_letter_topic = if is_share { coordinator.dead_letter_topic().await? } else { None };
     let assigned = described.members.iter().flat_map(|member| &member.partitions);
-    let wanted: BTreeSet<TopicPartition> = committed.keys().chain(assigned).cloned().collect();
+    let mut wanted: BTreeSet<TopicPartition> = committed.keys().chain(assigned).cloned().collect();
     let ends = groups::ends(cluster, wanted.iter().cloned()).await?;
+    // A member of a classic group can make up millions of partitions with long names.
+    wanted.retain(|partition| ends.contains_key(partition) || committed.contains_key(partition));
     Ok(GroupDocument { dead_letter_topic, ..document(name, described, &committed, &ends, wanted) })
 }
 
