@@ -19,6 +19,8 @@ use crate::transaction_index::TransactionIndex;
 
 /// `index.interval.bytes` for indexes that are rebuilt; the setting of the topic does not matter there.
 const INDEX_INTERVAL_BYTES: usize = 4096;
+/// An offset index of this size gets no more entries than with that interval, whatever the topic says. It is in memory while it grows.
+const DENSE_INDEX_BYTES_MAX: usize = 4096;
 
 /// A new segment that compaction is writing. Opening the log deletes it.
 pub(crate) const CLEANED: &str = ".cleaned";
@@ -252,7 +254,10 @@ impl Segment {
             self.max_timestamp = header.max_timestamp;
             self.max_timestamp_offset = header.last_offset();
         }
-        if self.bytes_since_index > interval_bytes {
+        let is_large = self.offsets.bytes() >= DENSE_INDEX_BYTES_MAX;
+        if self.bytes_since_index
+            > if is_large { interval_bytes.max(INDEX_INTERVAL_BYTES) } else { interval_bytes }
+        {
             self.bytes_since_index = 0;
             let relative = header.last_offset() - self.base_offset;
             if let (Ok(relative_offset), Ok(position)) = (u32::try_from(relative), u32::try_from(position)) {

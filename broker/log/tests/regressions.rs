@@ -118,6 +118,18 @@ fn a_damaged_swap_file_beside_the_old_segment_is_dropped() {
 }
 
 #[test]
+fn an_index_does_not_get_an_entry_for_each_of_very_many_small_batches() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut log = create(directory.path(), LogConfig { index_interval_bytes: 0, ..LogConfig::default() });
+    for n in 0..5_000 {
+        log.append_as_leader(&mut plain(1, n), 0, n).unwrap();
+    }
+    log.close().unwrap();
+    let entries = std::fs::read(&files(directory.path(), "index")[0]).unwrap().len() / 8;
+    assert!((512..1_000).contains(&entries), "{entries}");
+}
+
+#[test]
 fn a_wrong_index_of_an_old_segment_costs_time_only() {
     let directory = tempfile::tempdir().unwrap();
     filled(directory.path(), 60).close().unwrap();

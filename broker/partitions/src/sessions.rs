@@ -29,6 +29,9 @@ use super::waiter::{FetchInterest, InterestKind};
 /// Session ids are drawn this often before a request goes without a session.
 const ID_ATTEMPTS_MAX: usize = 8;
 
+/// Partitions with errors in the session of a consumer.
+pub(crate) const FAILING_PARTITIONS_MAX: usize = 1_000;
+
 type Permit = dyn Fn(&TopicKey) -> Result<(), ErrorCode> + Send + Sync;
 
 /// Which topics may be read, or why not: asked before each look at a partition, also of those that a session knows already.
@@ -134,7 +137,7 @@ impl SessionShell {
         Arc::new(Self { id, owner, interest: FetchInterest::new(kind), inner: Mutex::new(inner) })
     }
 
-    /// Takes over what the request asks and drops, out of the request: that can wait for weeks.
+    /// Takes over what the request asks and drops, out of the request: that can wait for weeks. Returns the session's weight.
     fn update(&self, request: &mut FetchRequest) -> usize {
         let mut inner = self.inner.lock();
         let mut changes = Vec::new();
@@ -147,7 +150,7 @@ impl SessionShell {
                 self.unregister(&mut inner, slot);
             }
         }
-        inner.session.len()
+        inner.session.weight()
     }
 
     fn unregister(&self, inner: &mut Inner, slot: u32) {
@@ -205,18 +208,18 @@ impl FetchSessions {
                 self.end(&request);
                 let Some(id) = self.unused_id() else { return self.fetch_once(manager, &mut request).await };
                 match self.create(now_ms, id, &mut request) {
-                    Ok(shell) => run(manager, &request, &shell, true).await,
+                    Ok(shell) => self.end_if_failing(&request, run(manager, &request, &shell, true).await),
                     Err(once) => FetchAnswer { session_id: 0, ..run(manager, &request, &once.0, true).await },
                 }
             }
             _ => match self.resume(now_ms, &mut request) {
                 // A follower sends ahead: its next request of this session may be on the way already. Its session stays, for
                 // the next partition.
-                Ok((_, 0)) if request.replica.is_none() => {
+                Ok(shell) if request.replica.is_none() && shell.inner.lock().session.is_empty() => {
                     self.end(&request);
                     self.fetch_once(manager, &mut request).await
                 }
-                Ok((shell, _)) => run(manager, &request, &shell, false).await,
+                Ok(shell) => self.end_if_failing(&request, run(manager, &request, &shell, false).await),
                 Err(error) => FetchAnswer { error, session_id: 0, partitions: Vec::new(), is_early: false },
             },
         }
@@ -227,6 +230,19 @@ impl FetchSessions {
         shell.update(request);
         let guard = CloseAtEnd(shell);
         run(manager, request, &guard.0, true).await
+    }
+
+    /// Every answer repeats all errors, however short its request is. So a consumer with very many loses its session.
+    fn end_if_failing(&self, request: &FetchRequest, answer: FetchAnswer) -> FetchAnswer {
+        let failed = answer.partitions.iter().filter(|(_, result)| result.error != ErrorCode::None);
+        if request.replica.is_some() || failed.count() <= FAILING_PARTITIONS_MAX {
+            return answer;
+        }
+        let ended = self.cache.lock().remove(answer.session_id);
+        if let Some(shell) = ended {
+            shell.close();
+        }
+        FetchAnswer { session_id: 0, ..answer }
     }
 
     /// Ends the session that a request names, if it is the client's own.
@@ -263,11 +279,7 @@ impl FetchSessions {
         Ok(shell)
     }
 
-    fn resume(
-        &self,
-        now_ms: u64,
-        request: &mut FetchRequest,
-    ) -> Result<(Arc<SessionShell>, usize), ErrorCode> {
+    fn resume(&self, now_ms: u64, request: &mut FetchRequest) -> Result<Arc<SessionShell>, ErrorCode> {
         let refuse = |error: SessionError| ErrorCode::from_code(error.code());
         let shell = self.cache.lock().touch(now_ms, request.session_id).map_err(refuse)?;
         if shell.owner != request.owner {
@@ -285,7 +297,7 @@ impl FetchSessions {
             ended.close();
             return Err(refuse(SessionError::NotFound));
         }
-        Ok((shell, size))
+        Ok(shell)
     }
 }
 
@@ -312,7 +324,7 @@ async fn run(
         if !may_wait || pass.is_urgent || pass.bytes >= request.bytes_min {
             return answer(shell, pass, generation);
         }
-        wait = wait.or_else(|| request.reader.wait_for(shell.inner.lock().session.len()));
+        wait = wait.or_else(|| request.reader.wait_for(shell.inner.lock().session.weight()));
         let Some(wait) = &mut wait else {
             return FetchAnswer { is_early: true, ..answer(shell, pass, generation) };
         };

@@ -387,6 +387,17 @@ async fn an_answer_has_room_for_all_in_turn() {
     );
 }
 
+#[tokio::test]
+async fn a_session_that_would_repeat_very_many_errors_ends() {
+    let node = node(&[1]);
+    let unknown: Vec<_> =
+        (100..).take(crate::sessions::FAILING_PARTITIONS_MAX + 1).map(|index| (index, 0)).collect();
+    assert_eq!(node.fetch((0, 0), &unknown).await.session_id, 0);
+    let id = node.fetch((0, 0), &unknown[1..]).await.session_id;
+    assert!(id != 0 && node.sessions.counts().0 == 1);
+    assert_eq!((node.fetch((id, 1), &unknown[..1]).await.session_id, node.sessions.counts().0), (0, 0));
+}
+
 /// Otherwise, a user who guesses the ID of a session could see which topics somebody else reads, and end the session.
 #[tokio::test]
 async fn a_session_is_there_only_for_the_one_who_began_it() {

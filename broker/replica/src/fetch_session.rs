@@ -15,6 +15,9 @@ pub const FINAL_EPOCH: i32 = -1;
 /// A session that was not used for this long gives way to any new one (Kafka's constant).
 pub const EVICTION_MS: u64 = 120_000;
 
+/// A session can drop so many partitions before their places count.
+const UNCOUNTED_SLOTS_MAX: usize = 100;
+
 /// Why a request of a session is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SessionError {
@@ -283,6 +286,11 @@ impl Session {
         self.by_key.len()
     }
 
+    /// For how many partitions it counts. It keeps the memory of those that it has dropped.
+    pub fn weight(&self) -> usize {
+        self.len().max(self.slots.len().saturating_sub(UNCOUNTED_SLOTS_MAX))
+    }
+
     /// Whether it has no partition: such a session ends.
     pub fn is_empty(&self) -> bool {
         self.by_key.is_empty()
@@ -447,6 +455,15 @@ mod tests {
             log_start_offset: 0,
             records_bytes,
             must_tell: false,
+        }
+    }
+
+    #[test]
+    fn dropped_partitions_count_as_long_as_their_memory_stays() {
+        for (partitions, weight) in [(50, 1), (1_000, 1_000 - UNCOUNTED_SLOTS_MAX)] {
+            let mut session = session(partitions);
+            session.forget(&(1..partitions).map(key).collect::<Vec<_>>(), &mut Vec::new());
+            assert_eq!((session.len(), session.weight()), (1, weight));
         }
     }
 

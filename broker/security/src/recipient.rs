@@ -57,6 +57,11 @@ impl Recipient {
             && self.memory.ledger.lock().counts.contains_key(&(Arc::clone(&self.client), api))
     }
 
+    /// Whether the connection has been told to close, and memory is short.
+    pub fn must_give_back(&self) -> bool {
+        self.memory.is_full() && self.close.is_cancelled()
+    }
+
     /// Counts the buffer into which a request arrives.
     pub fn hold_buffer(&self, bytes: usize) -> Holding {
         self.hold(&self.memory.buffers, bytes, self.memory.max())

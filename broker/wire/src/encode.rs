@@ -12,6 +12,9 @@ const BY_REFERENCE_BYTES_MIN: usize = 4096;
 /// The length of a string is an INT16.
 const TEXT_BYTES_MAX: usize = i16::MAX as usize;
 
+/// Bytes of a response without its records. It can repeat one long string millions of times.
+const RESPONSE_BYTES_MAX: usize = 256 << 20;
+
 /// A value does not fit the protocol's integers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a value of {0} bytes or elements is too long for the protocol")]
@@ -248,7 +251,15 @@ impl Encoder {
             (Some(_), false) => self.i16(short),
             (value, true) => self.length_of(value.map(str::len), true)?,
         }
-        self.buffer.put_slice(value.unwrap_or_default().as_bytes());
+        self.put(value.unwrap_or_default().as_bytes())
+    }
+
+    fn put(&mut self, bytes: &[u8]) -> Encoded {
+        let length = self.buffer.len() + bytes.len();
+        if length > RESPONSE_BYTES_MAX && self.is_response {
+            return Err(EncodeError(length));
+        }
+        self.buffer.put_slice(bytes);
         Ok(())
     }
 
@@ -260,8 +271,7 @@ impl Encoder {
     /// BYTES that may be null.
     pub fn nullable_bytes(&mut self, value: Option<&Bytes>, flexible: bool) -> Encoded {
         self.length_of(value.map(Bytes::len), flexible)?;
-        self.buffer.put_slice(value.map(|bytes| &bytes[..]).unwrap_or_default());
-        Ok(())
+        self.put(value.map(|bytes| &bytes[..]).unwrap_or_default())
     }
 
     /// BYTES.
@@ -387,4 +397,16 @@ pub(crate) fn finish_frame(encoder: Encoder) -> Encoded<Segments> {
         *first = bytes.freeze();
     }
     Ok(segments)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_response_stops_growing_at_its_limit() {
+        let mut encoder = Encoder { is_response: true, ..Encoder::new() };
+        let value = Bytes::from(vec![0; RESPONSE_BYTES_MAX]);
+        assert!(encoder.bytes(&value, false).is_err() && encoder.length() < 100);
+    }
 }

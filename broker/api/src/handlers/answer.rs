@@ -72,6 +72,12 @@ impl Answer {
         }
     }
 
+    /// Polls a waiting answer once. If it has to wait, the caller must poll it again before it can be woken.
+    pub fn ready_if_possible(self) -> Self {
+        let Self::Waiting(mut response) = self else { return self };
+        futures_util::FutureExt::now_or_never(response.as_mut()).map_or(Self::Waiting(response), Self::Ready)
+    }
+
     /// The answer, awaited within a span that ends with it.
     pub fn within(self, span: Span) -> Self {
         if span.is_disabled() {

@@ -164,6 +164,7 @@ fn append(
         verified,
         written_bytes: 0,
         checked_bytes: 0,
+        error_text_bytes_left: ERROR_TEXT_BYTES_MAX,
         open: Vec::new(),
         large: Vec::new(),
         failed: false,
@@ -310,6 +311,20 @@ struct Append {
     open: Vec<Open>,
     large: Vec<Large>,
     failed: bool,
+    /// What is left of [`ERROR_TEXT_BYTES_MAX`].
+    error_text_bytes_left: usize,
+}
+
+/// Bytes of all error messages in one response. A batch of a few hundred bytes can have a hundred faults, and a request very many batches.
+const ERROR_TEXT_BYTES_MAX: usize = 1 << 20;
+
+/// Leaves only the code of a refusal whose messages do not fit any more.
+fn fit_texts(refusal: &mut ProduceRefusal, bytes_left: &mut usize) {
+    let of_records: usize = refusal.record_errors.iter().map(|(_, message)| message.len()).sum();
+    match bytes_left.checked_sub(of_records + refusal.message.len()) {
+        Some(left) => *bytes_left = left,
+        None => (refusal.record_errors, refusal.message) = Default::default(),
+    }
 }
 
 impl Append {
@@ -521,7 +536,8 @@ impl Append {
         }
     }
 
-    fn refused(&mut self, index: i32, refusal: ProduceRefusal) -> PartitionResponse {
+    fn refused(&mut self, index: i32, mut refusal: ProduceRefusal) -> PartitionResponse {
+        fit_texts(&mut refusal, &mut self.error_text_bytes_left);
         self.failed = true;
         self.context.metrics.failed_produces.inc();
         PartitionResponse {
@@ -640,5 +656,23 @@ fn add_endpoints(context: &BrokerContext, call: &Call, response: &mut ProduceRes
         if !is_named(partition.current_leader.leader_id) {
             partition.current_leader = CurrentLeader::default();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_messages_of_all_refusals_of_a_request_share_a_limit() {
+        let mut bytes_left = 250;
+        let kept = [(); 3].map(|()| {
+            let mut refusal = ProduceRefusal::from(ErrorCode::InvalidRecord);
+            (refusal.message, refusal.record_errors) = ("m".repeat(20), vec![(0, "r".repeat(40)); 2]);
+            fit_texts(&mut refusal, &mut bytes_left);
+            assert_eq!(refusal.code, ErrorCode::InvalidRecord);
+            (refusal.message.len(), refusal.record_errors.len())
+        });
+        assert_eq!(kept, [(20, 2), (20, 2), (0, 0)]);
     }
 }

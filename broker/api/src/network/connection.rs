@@ -59,6 +59,8 @@ const TURN_REQUESTS_MAX: usize = 64;
 const TURN_ANSWER_BYTES_MAX: u64 = 64 * 1024;
 /// Requests of this size are worked through beside the runtime, a few at a time.
 const LARGE_BYTES: usize = 32 * 1024;
+/// The same for a Fetch. A follower's first one lists all its partitions, and must not wait behind clients.
+const LARGE_FETCH_BYTES: usize = 8 << 20;
 /// How long a connection that is about to be closed waits for its client to take the last answer.
 const FAREWELL_MAX: Duration = Duration::from_secs(1);
 
@@ -485,8 +487,10 @@ impl Connection {
     }
 
     fn dispatch_timed(&mut self, frame: Bytes) -> Answer {
-        let length = frame.len();
+        let (length, is_produce) = (frame.len(), is_of(&frame, ApiKey::Produce));
         let answer = self.dispatch(frame);
+        // An answer that is built only when it is awaited would escape the limits on a turn and on unread bytes.
+        let answer = if is_produce { answer } else { answer.ready_if_possible() };
         let is_answered = !matches!(answer, Answer::None | Answer::Close(_));
         self.clock.dispatched(self.client.handled.take(), length, is_answered);
         answer
@@ -596,10 +600,14 @@ impl Connection {
     }
 }
 
+fn is_of(frame: &[u8], api: ApiKey) -> bool {
+    frame.starts_with(&api.code().to_be_bytes())
+}
+
 /// Whether a request's items may be work for a while. Records are passed on as they are.
-fn is_large(frame: &Bytes) -> bool {
-    let is_of = |api: ApiKey| frame.starts_with(&api.code().to_be_bytes());
-    frame.len() >= LARGE_BYTES && !is_of(ApiKey::Produce) && !is_of(ApiKey::Fetch)
+fn is_large(frame: &[u8]) -> bool {
+    let bytes_min = if is_of(frame, ApiKey::Fetch) { LARGE_FETCH_BYTES } else { LARGE_BYTES };
+    frame.len() >= bytes_min && !is_of(frame, ApiKey::Produce)
 }
 
 /// Waits until it is a large request's turn: half of the cores work on them at most, and each client has one turn at a time.

@@ -77,6 +77,8 @@ impl Future for InFlight {
         match &mut *self {
             // It is asked once.
             Self::Here(arrived) => arrived.take().map_or(Poll::Pending, Poll::Ready),
+            // The connection is about to end. Many answers can become possible at once, and it would build them all first.
+            Self::Later(_, _, recipient, _) if recipient.must_give_back() => Poll::Pending,
             Self::Later(answer, asked, recipient, parked) => {
                 let response = ready!(answer.as_mut().poll(task));
                 Poll::Ready(Arrived {

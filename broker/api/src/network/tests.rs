@@ -501,3 +501,38 @@ async fn waiting_requests_of_one_client_share_a_limit_whatever_connection_they_u
     }
     assert!(of_one_client.next().now_or_never().is_none() && (&mut of_other_client).now_or_never().is_none());
 }
+
+/// Each request is short. Its answer is large, and is built when it is awaited: at once, or when all of them become possible.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn answers_that_are_built_late_count_before_the_next_one_is_built() {
+    const ANSWER_BYTES: usize = 14 << 20;
+    const REQUESTS: usize = 50;
+    const FETCH: [u8; 18] = [0, 0, 0, 14, 0, 1, 0, 0, 0, 0, 0, 1, 0xff, 0xff, 0, 0, 0, 0];
+    for opens_at in [1, REQUESTS] {
+        let memory: &'static Memory = Box::leak(Box::default());
+        memory.set_max(ANSWER_BYTES);
+        let large = Records::Bytes(vec![7; ANSWER_BYTES].into());
+        let (built, dispatched) = (Arc::new(AtomicUsize::new(0)), AtomicUsize::new(0));
+        let (counted, gate) = (Arc::clone(&built), CancellationToken::new());
+        let handler: Handler = Arc::new(move |_: &mut Client, _| {
+            if dispatched.fetch_add(1, Ordering::Relaxed) + 1 == opens_at {
+                gate.cancel();
+            }
+            let (large, built, gate) = (large.clone(), Arc::clone(&counted), gate.clone());
+            Answer::Waiting(Box::pin(async move {
+                gate.cancelled().await;
+                built.fetch_add(1, Ordering::Relaxed);
+                let mut encoder = Encoder::new();
+                encoder.nullable_records(Some(&large), false).unwrap();
+                encoder.finish().into()
+            }))
+        });
+        let server =
+            Server::with_memory(SecurityProtocol::Plaintext, &properties(&[]), handler, memory).await;
+        let mut stream = tokio::net::TcpStream::connect(server.address).await.unwrap();
+        stream.write_all(&FETCH.repeat(REQUESTS)).await.unwrap();
+        // The first bytes, or the end of the connection.
+        _ = stream.read_u8().await;
+        assert!((1..=4).contains(&built.load(Ordering::Relaxed)), "{built:?} with {opens_at}");
+    }
+}
