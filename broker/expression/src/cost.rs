@@ -22,6 +22,8 @@ pub struct Cost {
     pub backtracking_parts: usize,
     /// Anchors like `\Z`, which no automaton of the engine has. They too make it go back and forth.
     pub backtracking_anchors: usize,
+    /// Groups that capture. An automaton can keep room for each of them in each state.
+    pub groups: usize,
     /// Places where a match can go on in several ways.
     pub forks: usize,
     /// How often in a row a repetition can go round without reading a character.
@@ -50,9 +52,9 @@ impl Cost {
                 cost.forks = cost.forks.saturating_add(children.len() - 1);
                 cost.reads_a_character = children.iter().all(|child| child.reads_a_character);
             }
+            Expr::Group(_) => cost.groups += 1,
             Expr::Empty
             | Expr::Concat(_)
-            | Expr::Group(_)
             | Expr::Assertion(
                 Assertion::StartText
                 | Assertion::EndText
@@ -70,6 +72,11 @@ impl Cost {
             }
         }
         cost
+    }
+
+    /// The parts that make the engine go back and forth. Without any, one automaton matches in linear time.
+    pub fn hard_parts(&self) -> usize {
+        self.backtracking_parts + self.backtracking_anchors
     }
 
     fn character(states: usize) -> Self {
@@ -99,6 +106,7 @@ impl Cost {
             folded_characters: self.folded_characters.saturating_add(other.folded_characters),
             backtracking_parts: self.backtracking_parts + other.backtracking_parts,
             backtracking_anchors: self.backtracking_anchors + other.backtracking_anchors,
+            groups: self.groups + other.groups,
             forks: self.forks.saturating_add(other.forks),
             idle_rounds: self.idle_rounds.max(other.idle_rounds),
             reads_a_character: self.reads_a_character || other.reads_a_character,

@@ -3,7 +3,7 @@
 use fancy_regex::{Expr, Regex, RegexBuilder};
 
 use crate::translate::{Dialect, translate};
-use crate::{COMPILED_BYTES_MAX, Cost, check_length, reason};
+use crate::{COMPILED_BYTES_MAX, Cost, Work, check_length, reason};
 
 /// Steps back that one match may take. Patterns that do not need them are matched in linear time.
 const BACKTRACKS_MAX: usize = 100_000;
@@ -19,31 +19,43 @@ pub struct TooCostly;
 pub struct Java {
     whole: Regex,
     pub(crate) part: Regex,
+    tree: Expr,
 }
 
 impl Java {
     /// Compiles, or says what is wrong.
     pub fn new(pattern: &str) -> Result<Self, String> {
-        let (translated, cost) = read(pattern)?;
-        if cost.idle_rounds > IDLE_ROUNDS_MAX && cost.backtracking_parts + cost.backtracking_anchors > 0 {
+        Self::with_limits(pattern, BACKTRACKS_MAX, COMPILED_BYTES_MAX)
+    }
+
+    /// The same with other limits: on the steps back of a match, and on what each automaton caches for a thread.
+    pub fn with_limits(pattern: &str, backtracks_max: usize, cache_bytes_max: usize) -> Result<Self, String> {
+        let (translated, tree) = read(pattern)?;
+        let cost = Cost::of(&tree);
+        if cost.idle_rounds > IDLE_ROUNDS_MAX && cost.hard_parts() > 0 {
             return Err(format!("it repeats a part that can be empty more than {IDLE_ROUNDS_MAX} times"));
         }
         let build = |pattern: &str| {
             RegexBuilder::new(pattern)
-                .backtrack_limit(BACKTRACKS_MAX)
+                .backtrack_limit(backtracks_max)
                 .delegate_size_limit(COMPILED_BYTES_MAX)
-                .delegate_dfa_size_limit(COMPILED_BYTES_MAX)
+                .delegate_dfa_size_limit(cache_bytes_max)
                 .build()
                 .map_err(|error| reason(&error))
         };
         // By itself first: `a)|(b` would be right only between the brackets that are put around it.
         let part = build(&translated)?;
-        Ok(Self { whole: build(&format!(r"\A(?:{translated})\z"))?, part })
+        Ok(Self { whole: build(&format!(r"\A(?:{translated})\z"))?, part, tree })
     }
 
     /// What it would take to compile and match a pattern. Finding that out takes linear time.
     pub fn cost(pattern: &str) -> Result<Cost, String> {
-        read(pattern).map(|(_, cost)| cost)
+        read(pattern).map(|(_, tree)| Cost::of(&tree))
+    }
+
+    /// What a match can take if the engine goes back and forth.
+    pub fn work(&self, text_bytes: usize) -> Work {
+        Work::of(&self.tree, text_bytes.saturating_add(1))
     }
 
     /// Whether the text as a whole matches.
@@ -57,12 +69,12 @@ impl Java {
     }
 }
 
-/// The pattern for the engine, and its cost.
-fn read(pattern: &str) -> Result<(String, Cost), String> {
+/// The pattern for the engine, and its tree.
+fn read(pattern: &str) -> Result<(String, Expr), String> {
     check_length(pattern)?;
     let translated = translate(pattern, Dialect::Java)?;
-    let cost = Cost::of(&Expr::parse_tree(&translated).map_err(|error| reason(&error))?.expr);
-    Ok((translated, cost))
+    let tree = Expr::parse_tree(&translated).map_err(|error| reason(&error))?.expr;
+    Ok((translated, tree))
 }
 
 #[cfg(test)]

@@ -15,11 +15,13 @@ mod java;
 mod re2;
 mod replacement;
 mod translate;
+mod work;
 
 pub use cost::{Cost, STATES_PER_CLASS, STATES_PER_UNICODE_CLASS};
 pub use java::{Java, TooCostly};
 pub use re2::Re2;
 pub use replacement::Replacement;
+pub use work::Work;
 
 /// Bytes of a pattern.
 const PATTERN_BYTES_MAX: usize = 8 * 1024;

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use ottla_expression::{Cost, Java, STATES_PER_CLASS, STATES_PER_UNICODE_CLASS};
 
+use crate::budget::BYTES_PER_STEP;
 use crate::error::excerpt;
 use crate::{Budget, SchemaError};
 
@@ -25,6 +26,17 @@ const STEPS_PER_BACKTRACKING_PART: usize = 1_000;
 const FOLDED_CHARACTERS_PER_STEP: usize = 3;
 /// The least that a match costs if the engine may have to go back and forth.
 const STEPS_PER_BACKTRACKING_MATCH: usize = 20_000;
+/// The engine does not tell how often it went back. So a match is tried with each of these limits, and pays for the worst case of each.
+const BACKTRACK_LIMITS: [usize; 6] = [32, 200, 1_000, 5_000, 25_000, 100_000];
+/// A visit to a part of a pattern takes 5 to 50 ns.
+const VISITS_PER_STEP: usize = 4;
+
+/// What an automaton caches for each thread. It is small, so that the price of compiling covers it.
+const CACHE_BYTES_MAX: usize = 16 << 10;
+/// A match may leave this part of a pattern's weight in a kept engine, for each thread. A larger match gets an engine of its own.
+const LEFT_BEHIND_DIVISOR: usize = 4;
+/// An automaton can mark each state at each byte with a bit.
+const BITS_PER_STEP: usize = 8 * BYTES_PER_STEP;
 
 /// A class that is repeated, as in `[\p{L} ]{1,50}`, is written out up to so many states. Above that, the engine counts in a loop.
 const MAX_REPEATED_STATES: usize = 2_000;
@@ -37,7 +49,15 @@ pub(super) struct Patterns(Mutex<Kept>);
 
 #[derive(Debug, Default)]
 struct Kept {
-    compiled: HashMap<String, Arc<(Java, Cost)>>,
+    compiled: HashMap<String, Arc<Compiled>>,
+    steps: usize,
+}
+
+#[derive(Debug)]
+struct Compiled {
+    engine: Java,
+    cost: Cost,
+    /// What it weighs.
     steps: usize,
 }
 
@@ -49,14 +69,34 @@ impl Patterns {
         text: &str,
         budget: &mut Budget,
     ) -> Result<bool, SchemaError> {
-        let (engine, cost) = &*self.compiled(pattern, budget)?;
+        let kept = self.compiled(pattern, budget)?;
+        let Compiled { engine, cost, steps } = &*kept;
         budget.spend(steps_to_match(cost, text.len()))?;
-        engine.is_match(text).map_err(|_| {
-            SchemaError::TooComplex(format!(
-                "the pattern '{}' takes too long to match: simplify it",
-                excerpt(pattern)
-            ))
-        })
+        if cost.hard_parts() == 0
+            && let Ok(is_found) = engine.is_match(text)
+        {
+            return Ok(is_found);
+        }
+        let work = engine.work(text.len());
+        // An engine never frees the stack and the marks of its largest match.
+        let left_steps =
+            work.visits(0).saturating_add(cost.states.saturating_mul(text.len()) / BITS_PER_STEP);
+        let may_use_kept = left_steps <= steps / LEFT_BEHIND_DIVISOR;
+        for (attempt, backtracks_max) in backtrack_limits(cost).iter().enumerate() {
+            budget.spend(work.visits(*backtracks_max) / VISITS_PER_STEP)?;
+            let outcome = if may_use_kept && attempt == 0 {
+                engine.is_match(text)
+            } else {
+                compile(pattern, attempt, budget)?.engine.is_match(text)
+            };
+            if let Ok(is_found) = outcome {
+                return Ok(is_found);
+            }
+        }
+        Err(SchemaError::TooComplex(format!(
+            "the pattern '{}' takes too long to match: simplify it",
+            excerpt(pattern)
+        )))
     }
 
     /// The steps that the compiled patterns weigh. This grows as the schema is used.
@@ -64,23 +104,14 @@ impl Patterns {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).steps
     }
 
-    fn compiled(&self, pattern: &str, budget: &mut Budget) -> Result<Arc<(Java, Cost)>, SchemaError> {
+    fn compiled(&self, pattern: &str, budget: &mut Budget) -> Result<Arc<Compiled>, SchemaError> {
         let kept = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         budget.spend_on_bytes(pattern.len())?;
         if let Some(compiled) = kept().compiled.get(pattern) {
             return Ok(Arc::clone(compiled));
         }
-        let unusable = |reason: &str| {
-            SchemaError::Invalid(format!("cannot use the pattern '{}': {reason}", excerpt(pattern)))
-        };
-        let loops = find_loops(pattern).ok_or_else(|| unusable("it is not a regular expression"))?;
-        let anywhere = format!("(?s:.*?)(?:{})(?s:.*)", with_loops(pattern, &loops));
-        let cost = Java::cost(&anywhere).map_err(|reason| unusable(&reason))?;
-        let parts = cost.backtracking_parts + cost.backtracking_anchors;
-        let steps = (cost.states.saturating_add(pattern.len()).saturating_mul(STEPS_PER_STATE))
-            .saturating_add(STEPS_PER_COMPILATION + parts * STEPS_PER_BACKTRACKING_PART);
-        budget.spend(steps.saturating_add(cost.folded_characters / FOLDED_CHARACTERS_PER_STEP))?;
-        let compiled = Arc::new((Java::new(&anywhere).map_err(|reason| unusable(&reason))?, cost));
+        let compiled = Arc::new(compile(pattern, 0, budget)?);
+        let steps = compiled.steps;
         let mut kept = kept();
         if steps <= MAX_KEPT_STEPS - kept.steps
             && kept.compiled.insert(pattern.to_owned(), Arc::clone(&compiled)).is_none()
@@ -89,6 +120,28 @@ impl Patterns {
         }
         Ok(compiled)
     }
+}
+
+/// Without look-around a step back is cheap, so the first attempt may take more of them.
+fn backtrack_limits(cost: &Cost) -> &'static [usize] {
+    &BACKTRACK_LIMITS[usize::from(cost.backtracking_parts == 0)..]
+}
+
+fn compile(pattern: &str, attempt: usize, budget: &mut Budget) -> Result<Compiled, SchemaError> {
+    let unusable = |reason: &str| {
+        SchemaError::Invalid(format!("cannot use the pattern '{}': {reason}", excerpt(pattern)))
+    };
+    let loops = find_loops(pattern).ok_or_else(|| unusable("it is not a regular expression"))?;
+    let anywhere = format!("(?s:.*?)(?:{})(?s:.*)", with_loops(pattern, &loops));
+    let cost = Java::cost(&anywhere).map_err(|reason| unusable(&reason))?;
+    let parts = cost.hard_parts();
+    let steps = (cost.states.saturating_add(pattern.len()).saturating_mul(STEPS_PER_STATE))
+        .saturating_add(cost.states.saturating_mul(cost.groups))
+        .saturating_add(STEPS_PER_COMPILATION + parts * STEPS_PER_BACKTRACKING_PART);
+    budget.spend(steps.saturating_add(cost.folded_characters / FOLDED_CHARACTERS_PER_STEP))?;
+    let engine = Java::with_limits(&anywhere, backtrack_limits(&cost)[attempt], CACHE_BYTES_MAX)
+        .map_err(|reason| unusable(&reason))?;
+    Ok(Compiled { engine, cost, steps })
 }
 
 fn steps_to_match(cost: &Cost, text_bytes: usize) -> usize {
@@ -256,6 +309,53 @@ mod tests {
                 "{pattern}"
             );
         }
+    }
+
+    #[test]
+    fn a_match_pays_for_the_work_after_each_step_back() {
+        let nested = format!("{}{}", "(?=(?:(?>.?)".repeat(6), ")*)".repeat(6));
+        for (pattern, length) in [
+            ("(a|a)*((?=a)){900}b", 30),
+            ("(a|a)*(?=.*c)b", 5_000),
+            ("^(?:(?=.*$).)*$", 9_000),
+            (&nested, 200),
+        ] {
+            let outcome = is_found(pattern, &"a".repeat(length));
+            assert!(
+                matches!(&outcome, Err(SchemaError::TooComplex(why)) if why.contains("too complex")),
+                "{pattern}: {outcome:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn usual_look_arounds_match_long_texts() {
+        for (pattern, length, expected) in [
+            (r"^(?=.*[a-z])(?!.*\s).{8,}$", 10_000, true),
+            (r"^(?=.*[a-z])(?=.*\d).{8,}$", 500, false),
+            ("^((?!tmp|old).)*$", 10_000, true),
+            (r"^(?=.{1,253}$)((?!-)[a-z\d-]{1,63}(?<!-)\.?)+$", 60, true),
+            (r"(?<!a)\w+(?<=a)$", 1_000, true),
+            (r"(?<=\p{L}+)a$", 20, true),
+            (r"^\w+\Z", 10_000, true),
+            (r"\bb\b", 10_000, false),
+        ] {
+            assert_eq!(is_found(pattern, &"a".repeat(length)), Ok(expected), "{pattern}");
+        }
+    }
+
+    #[test]
+    fn short_matches_use_the_kept_engine_and_groups_add_to_its_weight() {
+        let patterns = Patterns::default();
+        let steps = |length| {
+            let work = |budget: &mut Budget| patterns.is_found(r"a\Z", &"a".repeat(length), budget).unwrap();
+            Budget::default().with_prepaid(0, work).1
+        };
+        assert!(steps(1) > STEPS_PER_COMPILATION);
+        assert!(steps(1) < STEPS_PER_COMPILATION);
+        let kept_steps = patterns.kept_steps();
+        assert_eq!(patterns.is_found(&"(a)".repeat(100), "", &mut Budget::default()), Ok(false));
+        assert!(patterns.kept_steps() - kept_steps > 100 * 200);
     }
 
     #[test]
