@@ -1,4 +1,4 @@
-//! Limits the memory that groups need for their members, and transactional ids for their transactions, on this broker.
+//! Limits the memory that groups need for their members, transactional ids for their transactions, and share-partitions, on this broker.
 //!
 //! Each counts against the address whose client last made it grow. One address can use half of the memory, so that a single client
 //! does not keep out all others.
@@ -70,6 +70,15 @@ impl ClientMemory {
         left
     }
 
+    /// Takes memory for a client, if it has any left.
+    pub(crate) fn take(self: &Arc<Self>, address: Option<IpAddr>, bytes: usize) -> Option<Taken> {
+        (self.left(address) > 0).then(|| {
+            let need = Need { bytes, address };
+            self.replace(Need::default(), need);
+            Taken { all: Arc::clone(self), need }
+        })
+    }
+
     fn replace(&self, before: Need, after: Need) {
         let mut needed = self.needed.lock();
         needed.bytes = needed.bytes - before.bytes + after.bytes;
@@ -84,6 +93,19 @@ impl ClientMemory {
                 needed.by_address.remove(&address);
             }
         }
+    }
+}
+
+/// Memory that one thing needs. Dropping it gives the memory back.
+#[derive(Debug)]
+pub(crate) struct Taken {
+    all: Arc<ClientMemory>,
+    need: Need,
+}
+
+impl Drop for Taken {
+    fn drop(&mut self) {
+        self.all.replace(self.need, Need::default());
     }
 }
 
@@ -152,6 +174,17 @@ mod tests {
 
     fn needs(group: &str, bytes: usize) -> Vec<(Text, usize)> {
         vec![(Text::from(group), bytes)]
+    }
+
+    #[test]
+    fn a_client_takes_no_more_until_it_gives_some_back() {
+        let all = ClientMemory::new("tests", 1_000);
+        let address = |host: &str| ShardMemory::address_of(Some(host));
+        let (one, other) = (address("/10.0.0.1"), address("/10.0.0.2"));
+        let taken = all.take(one, 500).unwrap();
+        assert!(all.take(one, 1).is_none() && all.take(other, 1).is_some());
+        drop(taken);
+        assert!(all.take(one, 1).is_some());
     }
 
     #[test]

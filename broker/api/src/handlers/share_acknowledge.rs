@@ -25,7 +25,7 @@ pub(super) fn handle(
     dispatcher: &Dispatcher,
     _: &mut Client,
     call: Call,
-    request: ShareAcknowledgeRequest,
+    mut request: ShareAcknowledgeRequest,
 ) -> Answer {
     let context = Arc::clone(&dispatcher.context);
     let access = context.access(&call);
@@ -35,7 +35,9 @@ pub(super) fn handle(
     } else {
         Err(ErrorCode::UnsupportedVersion)
     };
+    let said = take_said(&mut request);
     let begun = key.and_then(|key| {
+        share_requests::check_count(&said)?;
         access.group(Operation::Read, &key.group_id)?;
         context.share.session_acknowledge(&key, request.share_session_epoch)?;
         Ok(key)
@@ -52,7 +54,6 @@ pub(super) fn handle(
     };
     let renews = (call.version >= RENEW_FROM, request.is_renew_ack);
     let is_last = request.share_session_epoch == FINAL_EPOCH;
-    let said = said(request);
     let listener = Arc::clone(&call.listener);
     call.waiting(async move {
         let outcomes =
@@ -65,9 +66,9 @@ pub(super) fn handle(
     })
 }
 
-fn said(request: ShareAcknowledgeRequest) -> Vec<(Partition, Vec<Said>)> {
+fn take_said(request: &mut ShareAcknowledgeRequest) -> Vec<(Partition, Vec<Said>)> {
     let mut all = Vec::new();
-    for topic in request.topics {
+    for topic in std::mem::take(&mut request.topics) {
         for partition in topic.partitions {
             let said = partition.acknowledgement_batches.into_iter().map(|batch| Said {
                 first: batch.first_offset,

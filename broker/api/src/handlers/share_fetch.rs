@@ -45,7 +45,9 @@ pub(super) fn handle(
     context.share.counters.fetches.add(1);
     let access = context.access(&call);
     let said = take_said(&mut request);
-    let begun = begin(&context, &access, client, call.version, &request, !said.is_empty());
+    let begun = share_requests::check_count(&said)
+        .map_err(|code| (code, None))
+        .and_then(|()| begin(&context, &access, client, call.version, &request, !said.is_empty()));
     let (session, partitions) = match begun {
         Ok(begun) => begun,
         Err((code, message)) => {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use ottla_coordinator::group::GROUP_ID_BYTES_MAX;
-use ottla_coordinator::share_partition::session::{Partition, SessionKey};
+use ottla_coordinator::share_partition::session::{Partition, SESSION_PARTITIONS_MAX, SessionKey};
 use ottla_coordinator::share_partition::{AcknowledgeType, Acknowledgement};
 use ottla_coordinator::share_state::ShareKey;
 use ottla_wire::error_code::ErrorCode;
@@ -28,6 +28,12 @@ pub(super) fn session_key(group_id: Option<Text>, member_id: Option<Text>) -> Re
     let is_name = |text: &Text| !text.is_empty() && text.len() <= GROUP_ID_BYTES_MAX;
     let given = |text: Option<Text>| text.filter(is_name).ok_or(ErrorCode::InvalidRequest);
     Ok(SessionKey { group_id: given(group_id)?, member_id: given(member_id)? })
+}
+
+/// Refuses a request that acknowledges more partitions than a session can have. Each of them needs far more memory than its bytes in the
+/// request.
+pub(super) fn check_count(said: &[(Partition, Vec<Said>)]) -> Result<(), ErrorCode> {
+    if said.len() > SESSION_PARTITIONS_MAX { Err(ErrorCode::InvalidRequest) } else { Ok(()) }
 }
 
 /// Has everything acknowledged that was said; partitions answer by themselves.
@@ -114,6 +120,13 @@ mod tests {
             .iter()
             .map(|(first, last, types)| Said { first: *first, last: *last, types: types.to_vec() })
             .collect()
+    }
+
+    #[test]
+    fn a_request_acknowledges_no_more_partitions_than_a_session_has() {
+        let one = || ((uuid::Uuid::nil(), 0), Vec::new());
+        let all: Vec<_> = std::iter::repeat_with(one).take(SESSION_PARTITIONS_MAX + 1).collect();
+        assert_eq!((check_count(&all), check_count(&all[1..])), (Err(ErrorCode::InvalidRequest), Ok(())));
     }
 
     #[test]

@@ -417,7 +417,7 @@ impl LiveGroup {
             + self.members.len() * memory::MEMBER_BYTES
             + self.pending_members.memory_bytes()
             + self.consumer.as_ref().map_or(0, |consumer| consumer.memory_bytes())
-            + self.share.as_ref().map_or(0, |share| share.group.memory_bytes())
+            + self.share.as_ref().map_or(0, |share| share.memory_bytes())
             + self.streams.as_ref().map_or(0, |streams| streams.memory_bytes())
     }
 

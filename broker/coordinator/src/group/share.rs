@@ -15,6 +15,7 @@ use super::member::{LiveGroup, milliseconds};
 use super::timers::{Deadline, TimerKey, TimerKind};
 use super::{GroupCoordinator, GroupState, Turn};
 use crate::consumer_group::{JOIN_EPOCH, Partitions, Refusal, TopicsView};
+use crate::memory::Reserved;
 use crate::share_group::heartbeat::{self, ShareContext};
 use crate::share_group::{
     ShareGroup, ShareGroupState, ShareHeartbeat, ShareHeartbeatReply, ShareMetadata, ShareRecord,
@@ -35,11 +36,26 @@ pub(crate) struct LiveShare {
     looked_at: Option<i64>,
     /// The last append about it.
     pub(super) last_append: Option<Ticket>,
+    reserved: Reserved,
 }
 
 impl LiveShare {
     pub(crate) fn new(group: ShareGroup) -> Self {
-        Self { group, ..Self::default() }
+        Self { reserved: group.targeted(), group, ..Self::default() }
+    }
+
+    /// See [`crate::memory`].
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.group.memory_bytes() + self.reserved.unused_bytes(self.group.owned_count())
+    }
+
+    /// Changes the group. The epoch of a target comes after its parts.
+    fn apply(&mut self, record: ShareRecord) {
+        let ends_target = matches!(record, ShareRecord::TargetEpoch(_));
+        self.group.apply(record);
+        if ends_target {
+            self.reserved = self.group.targeted();
+        }
     }
 
     /// The records that take it out of the log.
@@ -211,9 +227,9 @@ impl LiveGroup {
         if matches!(record, ShareRecord::Group(None)) {
             self.share = None;
         } else if !record.is_tombstone() {
-            self.share.get_or_insert_default().group.apply(record);
+            self.share.get_or_insert_default().apply(record);
         } else if let Some(share) = &mut self.share {
-            share.group.apply(record);
+            share.apply(record);
         }
     }
 
@@ -231,7 +247,9 @@ impl LiveGroup {
 }
 
 impl Turn<'_> {
-    fn share_context(&self, id: &Text, looked_at: Option<i64>) -> ShareContext<'_> {
+    fn share_context(&self, group: &LiveGroup) -> ShareContext<'_> {
+        let (id, share) = (&group.id, group.share.as_deref());
+        let looked_at = share.and_then(|share| share.looked_at);
         ShareContext {
             look_at_topics: looked_at != Some(self.machinery.topics.version()),
             config: &self.config.share,
@@ -239,6 +257,7 @@ impl Turn<'_> {
             topics: &self.machinery.topics,
             wall_ms: self.now.wall_ms,
             memory_left: self.machinery.memory_left(),
+            reserved: share.map(|share| share.reserved).unwrap_or_default(),
         }
     }
 
@@ -258,14 +277,13 @@ impl Turn<'_> {
         let interval_ms = self.config.share.initialize_retry_interval_ms;
         let retries =
             share.map(|share| share.retries(self.now.monotonic_ms, interval_ms)).unwrap_or_default();
-        let looked_at = share.and_then(|share| share.looked_at);
-        let context = self.share_context(&group.id, looked_at);
+        let context = self.share_context(group);
         let decision = heartbeat::decide(known, &context, command, &retries)?;
         let records = records::encode_all(&group.id, &decision.records).map_err(|_| not_encoded())?;
         let share = group.share.get_or_insert_default();
-        share.looked_at = Some(self.machinery.topics.version());
+        share.looked_at = (!decision.waits_for_memory).then_some(self.machinery.topics.version());
         for record in decision.records {
-            share.group.apply(record);
+            share.apply(record);
         }
         if let Some(initialize) = &decision.reply.initialize {
             let topics = initialize.by_reset.keys().chain(initialize.from_first_record.keys());
@@ -303,7 +321,7 @@ impl Turn<'_> {
         let share = group.share.get_or_insert_default();
         share.looked_at = None;
         for record in decided {
-            share.group.apply(record);
+            share.apply(record);
         }
         let LiveShare { group: known, initializing, .. } = &mut **share;
         initializing.retain(|id, _| known.partitions.initializing.contains_key(id));
@@ -322,12 +340,12 @@ impl Turn<'_> {
         share.sessions.remove(&member_id);
         let gone = BTreeSet::from([member_id]);
         let Some(share) = &group.share else { return };
-        let decided = heartbeat::remove(&share.group, &self.share_context(&group.id, None), &gone);
+        let decided = heartbeat::remove(&share.group, &self.share_context(group), &gone);
         // The names are in the log already.
         let Ok(records) = records::encode_all(&group.id, &decided) else { return };
         let Some(share) = &mut group.share else { return };
         for record in decided {
-            share.group.apply(record);
+            share.apply(record);
         }
         self.append_ahead(group, records, None);
     }

@@ -2,6 +2,7 @@
 //! possible, and as few members as possible read more than others. If there are more members than partitions, several members
 //! read the same one. Members keep their partitions as far as these rules allow.
 
+use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_wire::text::Text;
@@ -12,17 +13,23 @@ use crate::consumer_group::Partitions;
 /// A partition.
 type Partition = (Uuid, i32);
 
-/// Shares out; `members`: the partitions that each may have.
-pub(super) fn assign(
-    members: &BTreeMap<Text, Partitions>,
+/// A member without a partition looks for one among so many. Otherwise the work would grow with members times partitions.
+const CANDIDATES_MAX: usize = 1_000;
+
+/// Shares out; `members`: the partitions that each may have. All subscribers of a topic may have the same ones.
+pub(super) fn assign<Numbers: Borrow<BTreeSet<i32>>>(
+    members: &BTreeMap<Text, BTreeMap<Uuid, Numbers>>,
     former: &BTreeMap<Text, Partitions>,
 ) -> BTreeMap<Text, Partitions> {
     let mut readers: BTreeMap<Partition, Vec<&Text>> = BTreeMap::new();
-    let mut subscribers: BTreeMap<Partition, Vec<&Text>> = BTreeMap::new();
+    let mut subscribers: BTreeMap<Uuid, Vec<&Text>> = BTreeMap::new();
     for (member, partitions) in members {
-        for partition in flat(partitions) {
-            subscribers.entry(partition).or_default().push(member);
-            readers.entry(partition).or_default();
+        for (topic, numbers) in partitions {
+            let of_topic = subscribers.entry(*topic).or_default();
+            if of_topic.is_empty() {
+                readers.extend(numbers.borrow().iter().map(|number| ((*topic, *number), Vec::new())));
+            }
+            of_topic.push(member);
         }
     }
     let mut assigned: BTreeMap<&Text, BTreeSet<Partition>> =
@@ -45,13 +52,13 @@ pub(super) fn assign(
         }
     }
     // Every partition has a reader: the subscriber with least.
-    for (partition, of_partition) in readers.iter_mut().filter(|(_, readers)| readers.is_empty()) {
-        let least = subscribers
-            .get(partition)
-            .into_iter()
-            .flatten()
-            .min_by_key(|member| assigned.get(**member).map_or(0, BTreeSet::len));
-        if let Some(member) = least {
+    for (topic, subscribers) in subscribers {
+        let with_count = |member| (assigned.get(member).map_or(0, BTreeSet::len), member);
+        let mut by_count: BTreeSet<(usize, &Text)> = subscribers.into_iter().map(with_count).collect();
+        let of_topic = readers.range_mut((topic, i32::MIN)..=(topic, i32::MAX));
+        for (partition, of_partition) in of_topic.filter(|(_, readers)| readers.is_empty()) {
+            let Some((count, member)) = by_count.pop_first() else { break };
+            by_count.insert((count + 1, member));
             assigned.entry(member).or_default().insert(*partition);
             of_partition.push(member);
         }
@@ -65,8 +72,16 @@ pub(super) fn assign(
             let of = readers.get(partition).into_iter().flatten();
             of.map(|reader| assigned.get(*reader).map_or(0, BTreeSet::len)).max().unwrap_or(0)
         };
-        let taken = flat(may_have).rev().filter(|partition| held(partition) > 1).max_by_key(held);
-        let shared = || flat(may_have).min_by_key(|partition| readers.get(partition).map_or(0, Vec::len));
+        let taken = flat(may_have)
+            .rev()
+            .take(CANDIDATES_MAX)
+            .filter(|partition| held(partition) > 1)
+            .max_by_key(held);
+        let shared = || {
+            flat(may_have)
+                .take(CANDIDATES_MAX)
+                .min_by_key(|partition| readers.get(partition).map_or(0, Vec::len))
+        };
         let Some(partition) = taken.or_else(shared) else { continue };
         let of_partition = readers.entry(partition).or_default();
         if taken.is_some() {
@@ -91,10 +106,10 @@ pub(super) fn assign(
 }
 
 /// Whether what members have can stay: everybody has something, everything has a reader, and nobody has more than need be.
-fn is_as_good(
+fn is_as_good<Numbers: Borrow<BTreeSet<i32>>>(
     former: &BTreeMap<Text, Partitions>,
     fresh: &BTreeMap<Text, Partitions>,
-    members: &BTreeMap<Text, Partitions>,
+    members: &BTreeMap<Text, BTreeMap<Uuid, Numbers>>,
 ) -> bool {
     let all = |assigned: &BTreeMap<Text, Partitions>| -> BTreeSet<Partition> {
         assigned.values().flat_map(flat).collect()
@@ -106,19 +121,24 @@ fn is_as_good(
         && former.iter().all(|(member, partitions)| {
             let may_have = members.get(member);
             flat(partitions).all(|partition| may_have.is_some_and(|all| contains(all, &partition)))
-                && (size(partitions) > 0 || may_have.is_none_or(|all| size(all) == 0))
+                && (size(partitions) > 0 || may_have.is_none_or(|all| flat(all).next().is_none()))
         })
         && all(former) == all(fresh)
         && most(former) <= most(fresh)
         && total(former) <= total(fresh)
 }
 
-fn flat(partitions: &Partitions) -> impl DoubleEndedIterator<Item = Partition> + '_ {
-    partitions.iter().flat_map(|(topic, numbers)| numbers.iter().map(|number| (*topic, *number)))
+fn flat<Numbers: Borrow<BTreeSet<i32>>>(
+    partitions: &BTreeMap<Uuid, Numbers>,
+) -> impl DoubleEndedIterator<Item = Partition> + '_ {
+    partitions.iter().flat_map(|(topic, numbers)| numbers.borrow().iter().map(|number| (*topic, *number)))
 }
 
-fn contains(partitions: &Partitions, (topic, number): &Partition) -> bool {
-    partitions.get(topic).is_some_and(|numbers| numbers.contains(number))
+fn contains<Numbers: Borrow<BTreeSet<i32>>>(
+    partitions: &BTreeMap<Uuid, Numbers>,
+    (topic, number): &Partition,
+) -> bool {
+    partitions.get(topic).is_some_and(|numbers| numbers.borrow().contains(number))
 }
 
 #[cfg(test)]
@@ -133,6 +153,15 @@ mod tests {
 
     fn size(partitions: &Partitions) -> usize {
         partitions.values().map(BTreeSet::len).sum()
+    }
+
+    /// This takes a minute if each member looks at all partitions.
+    #[test]
+    fn many_members_get_many_partitions_quickly() {
+        let numbers: BTreeSet<i32> = (0..20_000).collect();
+        let member = |index| (Text::from(format!("m{index}")), BTreeMap::from([(Uuid::nil(), &numbers)]));
+        let assigned = assign(&(0..2_000).map(member).collect(), &BTreeMap::new());
+        assert!(assigned.values().all(|partitions| size(partitions) == 10));
     }
 
     proptest! {

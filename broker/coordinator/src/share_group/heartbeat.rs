@@ -14,7 +14,11 @@ use crate::consumer_group::{
     JOIN_EPOCH, LEAVE_EPOCH, NEVER_ASSIGNED_MS, Partitions, Refusal, TopicsView, metadata_hash,
 };
 use crate::group::{MEMBER_TEXTS_BYTES_MAX, MEMBERS_PER_GROUP_MAX};
-use crate::memory;
+use crate::memory::{self, Reserved};
+
+/// The topics of each member, added up. A heartbeat that changes the group looks at each of these pairs, and the other groups of the
+/// coordinator wait.
+pub(super) const SUBSCRIBED_PAIRS_MAX: usize = 250_000;
 
 /// What a decision goes by beside the group.
 pub(crate) struct ShareContext<'a> {
@@ -27,6 +31,8 @@ pub(crate) struct ShareContext<'a> {
     pub(crate) wall_ms: i64,
     /// Bytes that members may need beside what they need now.
     pub(crate) memory_left: usize,
+    /// The partitions that count already.
+    pub(crate) reserved: Reserved,
 }
 
 impl ShareContext<'_> {
@@ -46,6 +52,8 @@ pub(crate) struct Decision {
     pub(crate) reply: ShareHeartbeatReply,
     /// The member after it; None: it leaves.
     pub(crate) member_id: Option<Text>,
+    /// There was no memory for new partitions: the next heartbeat must look at the topics again.
+    pub(crate) waits_for_memory: bool,
 }
 
 /// What is wrong with a request whatever the group.
@@ -75,7 +83,8 @@ pub(crate) fn validate(command: &ShareHeartbeat) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Decides a valid heartbeat. `retries`: share-partitions whose initialisation is to be tried again.
+/// Decides a valid heartbeat. `retries`: share-partitions whose initialisation is to be tried again. If there is no memory for more
+/// partitions, the group keeps those that it has and refuses new members.
 pub(crate) fn decide(
     group: &ShareGroup,
     context: &ShareContext<'_>,
@@ -89,7 +98,7 @@ pub(crate) fn decide(
         }
         let reply = reply_of(&command.member_id, LEAVE_EPOCH, 0);
         let records = remove(group, context, &BTreeSet::from([command.member_id.clone()]));
-        return Ok(Decision { records, reply, member_id: None });
+        return Ok(Decision { records, reply, member_id: None, waits_for_memory: false });
     }
     check_member(group, context, command, found)?;
     let is_quiet = |(member_id, member): &(&Text, &ShareMember)| {
@@ -106,7 +115,12 @@ pub(crate) fn decide(
             assignment: is_unsure.then(|| current.assigned.clone()),
             ..reply_of(member_id, current.epoch, context.heartbeat_interval_ms())
         };
-        return Ok(Decision { records: Vec::new(), reply, member_id: Some(member_id.clone()) });
+        return Ok(Decision {
+            records: Vec::new(),
+            reply,
+            member_id: Some(member_id.clone()),
+            waits_for_memory: false,
+        });
     }
     let member_id = command.member_id.detached();
     let nobody = ShareMember::default();
@@ -114,6 +128,7 @@ pub(crate) fn decide(
     let metadata = told(&before.metadata, command);
     let told_before = found.map(|member| member.metadata.memory_bytes());
     memory::check(&member_id, told_before, metadata.memory_bytes(), context.memory_left)?;
+    check_pairs(group, metadata.topics.len().saturating_sub(before.metadata.topics.len()))?;
     let mut records = Vec::new();
     let mut after = group.clone();
     let record = |record: ShareRecord, after: &mut ShareGroup, records: &mut Vec<ShareRecord>| {
@@ -128,20 +143,34 @@ pub(crate) fn decide(
     if let Some(partitions) = offsets::without_deleted_topics(&after, context.topics) {
         record(ShareRecord::Partitions(Some(partitions)), &mut after, &mut records);
     }
-    let initialize = offsets::to_initialize(&after, context.topics);
+    let memory_left = |after: &ShareGroup| {
+        context.memory_left.saturating_sub(after.memory_bytes().saturating_sub(group.memory_bytes()))
+    };
+    let mut waits_for_memory = offsets::to_initialize_bytes(&after, context.topics) > memory_left(&after);
+    let initialize =
+        if waits_for_memory { Partitions::new() } else { offsets::to_initialize(&after, context.topics) };
     if !initialize.is_empty() {
         let partitions = offsets::initializing(&after, context.topics, &initialize);
         record(ShareRecord::Partitions(Some(partitions)), &mut after, &mut records);
     }
     // What was initialised since the target was made is to be shared out.
-    let pending = offsets::readable(&after, context.topics) != targeted(&after);
+    let readable = offsets::readable(&after, context.topics);
+    let pending = readable != targeted(&after);
     if subscribes_anew || hash != after.metadata_hash || (pending && after.epoch == after.target_epoch) {
         record(ShareRecord::Group(Some((after.epoch + 1, hash))), &mut after, &mut records);
     }
     if after.epoch > after.target_epoch && interval_is_over(&after, context) {
-        for target in new_target(&after, context) {
-            record(target, &mut after, &mut records);
+        let wanted = readable.values().map(BTreeSet::len).sum();
+        if context.reserved.has_room(wanted, after.owned_count(), memory_left(&after)) {
+            for target in new_target(&after, context, &readable) {
+                record(target, &mut after, &mut records);
+            }
+        } else {
+            waits_for_memory = true;
         }
+    }
+    if waits_for_memory && found.is_none() {
+        return Err(memory::used_up());
     }
     let target = after.targets().get(&member_id).cloned().unwrap_or_default();
     let current = &before.current;
@@ -159,7 +188,7 @@ pub(crate) fn decide(
         initialize: offsets::initialization(group, after.epoch, initialize, retries),
         ..reply_of(&member_id, epoch, context.heartbeat_interval_ms())
     };
-    Ok(Decision { records, reply, member_id: Some(member_id) })
+    Ok(Decision { records, reply, member_id: Some(member_id), waits_for_memory })
 }
 
 fn reply_of(member_id: &Text, member_epoch: i32, heartbeat_interval_ms: i32) -> ShareHeartbeatReply {
@@ -202,6 +231,16 @@ fn check_member(
             Err(Refusal::new(ErrorCode::FencedMemberEpoch, message))
         }
     }
+}
+
+/// See [`SUBSCRIBED_PAIRS_MAX`]. `more`: how many topics a member adds.
+fn check_pairs(group: &ShareGroup, more: usize) -> Result<(), Refusal> {
+    let pairs: usize = group.members().values().map(|member| member.metadata.topics.len()).sum();
+    if more == 0 || pairs + more <= SUBSCRIBED_PAIRS_MAX {
+        return Ok(());
+    }
+    let message = "The members of the share group subscribe to too many topics.";
+    Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message))
 }
 
 fn says_nothing_new(before: &ShareMetadata, command: &ShareHeartbeat) -> bool {
@@ -253,13 +292,12 @@ fn interval_is_over(group: &ShareGroup, context: &ShareContext<'_>) -> bool {
 }
 
 /// The records of a target for the group's epoch.
-fn new_target(group: &ShareGroup, context: &ShareContext<'_>) -> Vec<ShareRecord> {
-    let readable = offsets::readable(group, context.topics);
-    let may_have = |member: &ShareMember| -> Partitions {
+fn new_target(group: &ShareGroup, context: &ShareContext<'_>, readable: &Partitions) -> Vec<ShareRecord> {
+    let may_have = |member: &ShareMember| -> BTreeMap<Uuid, &BTreeSet<i32>> {
         let ids = member.metadata.topics.iter().filter_map(|name| context.topics.by_name(name));
-        ids.filter_map(|topic| Some((topic.id, readable.get(&topic.id)?.clone()))).collect()
+        ids.filter_map(|topic| Some((topic.id, readable.get(&topic.id)?))).collect()
     };
-    let members: BTreeMap<Text, Partitions> =
+    let members: BTreeMap<Text, _> =
         group.members().iter().map(|(member_id, member)| (member_id.clone(), may_have(member))).collect();
     let assigned = assignor::assign(&members, group.targets());
     let mut records: Vec<ShareRecord> = assigned

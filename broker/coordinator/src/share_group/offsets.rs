@@ -10,6 +10,23 @@ use super::command::{Initialization, ShareStateChange};
 use super::heartbeat::{names, subscribed};
 use super::state::{ShareGroup, ShareRecord, StatePartitions};
 use crate::consumer_group::{Partitions, TopicsView};
+use crate::memory;
+
+/// The memory that the partitions of [`to_initialize`] need. This does not list them, so it is cheap.
+pub(super) fn to_initialize_bytes(group: &ShareGroup, topics: &TopicsView) -> usize {
+    let known = &group.partitions;
+    let subscribed = names(group).into_iter().filter_map(|name| topics.by_name(name));
+    subscribed
+        .map(|topic| {
+            let of = [known.initializing.get(&topic.id), known.initialized.get(&topic.id)];
+            let known_count = of.into_iter().flatten().map(|(_, numbers)| numbers.len()).sum();
+            match usize::try_from(topic.partitions).unwrap_or(0).saturating_sub(known_count) {
+                0 => 0,
+                count => memory::of_all([&topic.name]) + memory::of_numbers(std::iter::once(count)),
+            }
+        })
+        .sum()
+}
 
 /// Partitions that members subscribe to and that nobody has told the share coordinator of.
 pub(super) fn to_initialize(group: &ShareGroup, topics: &TopicsView) -> Partitions {

@@ -41,8 +41,12 @@ pub struct ShareCurrent {
 }
 
 impl ShareCurrent {
+    fn count(&self) -> usize {
+        self.assigned.values().map(BTreeSet::len).sum()
+    }
+
     fn memory_bytes(&self) -> usize {
-        self.assigned.values().map(BTreeSet::len).sum::<usize>() * memory::ASSIGNED_BYTES
+        self.count() * memory::ASSIGNED_BYTES
     }
 }
 
@@ -146,6 +150,8 @@ pub struct ShareGroup {
     pub partitions: StatePartitions,
     /// Derived: what members told, what they have and shall have, and which share-partitions are kept.
     told_bytes: usize,
+    /// Derived: the partitions of each member, added up.
+    owned_count: usize,
 }
 
 impl ShareGroup {
@@ -164,6 +170,16 @@ impl ShareGroup {
         self.members.len() * memory::MEMBER_BYTES + self.told_bytes
     }
 
+    /// How many partitions the members have.
+    pub(crate) fn owned_count(&self) -> usize {
+        self.owned_count
+    }
+
+    /// How many partitions the members shall have.
+    pub(crate) fn targeted(&self) -> memory::Reserved {
+        memory::Reserved(self.targets.values().flat_map(BTreeMap::values).map(BTreeSet::len).sum())
+    }
+
     fn put_metadata(&mut self, member_id: Text, metadata: ShareMetadata) {
         let after = memory::of_member(&member_id, metadata.memory_bytes());
         let before = self.members.get(&member_id).map(|member| member.metadata.memory_bytes());
@@ -176,6 +192,7 @@ impl ShareGroup {
         let member = self.members.entry(member_id).or_default();
         self.told_bytes += current.memory_bytes();
         self.told_bytes -= member.current.memory_bytes();
+        self.owned_count = self.owned_count + current.count() - member.current.count();
         member.current = current;
     }
 
@@ -193,6 +210,7 @@ impl ShareGroup {
         if let Some(member) = self.members.remove(member_id) {
             self.told_bytes -= memory::of_member(member_id, member.metadata.memory_bytes());
             self.told_bytes -= member.current.memory_bytes();
+            self.owned_count -= member.current.count();
         }
     }
 

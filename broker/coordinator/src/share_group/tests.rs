@@ -465,3 +465,45 @@ fn an_assignment_whose_answer_was_lost_is_told_again() {
     assert_eq!(world.beat("a", told.member_epoch, None).assignment, None);
     assert_eq!(world.beat("a", told.member_epoch, Some(&["t"])).assignment, told.assignment);
 }
+
+#[test]
+fn new_partitions_and_their_target_wait_for_memory() {
+    use crate::memory::ASSIGNED_BYTES;
+    let mut world = World::new();
+    let epoch = world.beat("a", 0, Some(&["late"])).member_epoch;
+    world.machine.set_topics(Arc::new(topics(&[(TOPIC, "late", 1_000)])));
+    world.machine.set_memory_left(10_000);
+    assert_eq!(world.beat("b", 0, Some(&["late"])).error, ErrorCode::CoordinatorNotAvailable);
+    let reply = world.beat("a", epoch, Some(&["late"]));
+    assert_eq!((reply.error, reply.initialize), (ErrorCode::None, None));
+    world.machine.set_memory_left(500 * ASSIGNED_BYTES);
+    let reply = world.beat("a", reply.member_epoch, None);
+    world.initialized(reply.initialize.unwrap().by_reset);
+    let reply = world.beat("a", reply.member_epoch, None);
+    assert_eq!((reply.error, reply.assignment), (ErrorCode::None, None));
+    world.machine.set_memory_left(1_000 * ASSIGNED_BYTES);
+    let reply = world.beat("a", reply.member_epoch, None);
+    assert_eq!(reply.assignment, Some(partitions(TOPIC, 0..1_000)));
+    // What a member leaves behind needs no new memory.
+    let epoch = world.beat("b", 0, Some(&["late"])).member_epoch;
+    world.machine.set_memory_left(0);
+    world.beat("a", -1, None);
+    assert!(world.machine.members_bytes("g") > 1_000 * ASSIGNED_BYTES);
+    assert_eq!(world.beat("b", epoch, None).assignment, Some(partitions(TOPIC, 0..1_000)));
+}
+
+#[test]
+fn members_times_topics_are_limited() {
+    let mut world = World::new();
+    let names: Vec<String> = (0..=heartbeat::SUBSCRIBED_PAIRS_MAX)
+        .map(|number| {
+            // Short names, so that they fit into one subscription.
+            [number >> 12, number >> 6 & 63, number & 63]
+                .map(|digit| char::from(48 + u8::try_from(digit).unwrap()))
+                .iter()
+                .collect()
+        })
+        .collect();
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    assert_eq!(world.beat("a", 0, Some(&names)).error, ErrorCode::GroupMaxSizeReached);
+}

@@ -69,7 +69,7 @@ pub struct SessionFetch<'a> {
     pub acknowledges: bool,
     /// Where it came in.
     pub connection: u64,
-    /// The client that sends it: sessions are shared out among clients.
+    /// The client that sends it: sessions are shared out among clients. It has the form `user@address`.
     pub owner: &'a str,
 }
 
@@ -204,9 +204,10 @@ impl ShareSessions {
         keys
     }
 
-    /// Whether the member has a session here.
-    pub fn contains(&self, key: &SessionKey) -> bool {
-        self.sessions.contains_key(key)
+    /// The session's own copy of its member id, and the client that began it.
+    pub fn member_and_owner(&self, key: &SessionKey) -> Option<(Text, Arc<str>)> {
+        let (key, session) = self.sessions.get_key_value(key)?;
+        Some((key.member_id.clone(), Arc::clone(&session.owner)))
     }
 
     /// Whether the group has a session here.
@@ -275,6 +276,17 @@ mod tests {
         assert_eq!((sessions.counts(), sessions.has_group(&Text::from("g"))), ((1, 1), true));
         assert!(sessions.remove(&key("a")).is_some());
         assert!(!sessions.has_group(&Text::from("g")));
+    }
+
+    #[test]
+    fn all_fetches_of_a_session_share_one_member_id() {
+        let mut sessions = ShareSessions::new(1);
+        let mut begin = || {
+            sessions.fetch(&key("a"), fetch(0, &[])).unwrap();
+            sessions.member_and_owner(&key("a")).unwrap().0
+        };
+        let (first, second) = (begin(), begin());
+        assert_eq!(first.as_ptr(), second.as_ptr());
     }
 
     #[test]

@@ -4,6 +4,7 @@
 //! The first fetch creates it and loads its state from the share coordinator. It ends when this broker loses the leadership, when
 //! the last session of the group ends here, or when the share coordinator reports that another broker has taken over.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,6 +22,12 @@ use uuid::Uuid;
 
 use super::settings::{self, GroupSettings, OffsetReset};
 use super::{Refused, ShareService};
+use crate::client_memory::Taken;
+
+/// Estimated memory for a share-partition without its group's id.
+const LIVE_BYTES: usize = 2_048;
+/// How often a byte of that id counts: the requests to the share coordinator have copies.
+const GROUP_ID_COPIES: usize = 4;
 
 /// While members have locks, these are looked at so often at least.
 const LOCK_CHECK_MAX: Duration = Duration::from_millis(500);
@@ -55,10 +62,11 @@ pub(super) struct LivePartition {
     pub(super) leader_epoch: i32,
     pub(super) replica: Arc<Partition>,
     inner: Mutex<Inner>,
+    _memory: Taken,
 }
 
 impl LivePartition {
-    fn new(key: ShareKey, leader_epoch: i32, replica: Arc<Partition>) -> Arc<Self> {
+    fn new(key: ShareKey, leader_epoch: i32, replica: Arc<Partition>, memory: Taken) -> Arc<Self> {
         let inner = Inner {
             machine: None,
             state_epoch: 0,
@@ -67,7 +75,7 @@ impl LivePartition {
             saves: Vec::new(),
             interests: Vec::new(),
         };
-        Arc::new(Self { key, leader_epoch, replica, inner: Mutex::new(inner) })
+        Arc::new(Self { key, leader_epoch, replica, inner: Mutex::new(inner), _memory: memory })
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -130,22 +138,32 @@ impl LivePartition {
 }
 
 impl ShareService {
-    /// The share-partition as this leadership has it; made and loaded if it is not there.
+    /// The share-partition as this leadership has it; made and loaded if it is not there. `None`: the client at this address has no
+    /// memory left for another one.
     pub(super) fn live(
         self: &Arc<Self>,
         key: &ShareKey,
         replica: &Arc<Partition>,
         leader_epoch: i32,
-    ) -> Arc<LivePartition> {
+        address: Option<IpAddr>,
+    ) -> Option<Arc<LivePartition>> {
         let mut all = self.live.lock();
         if let Some(known) = all.get(key)
             && known.leader_epoch == leader_epoch
             && Arc::ptr_eq(&known.replica, replica)
         {
-            return Arc::clone(known);
+            return Some(Arc::clone(known));
         }
+        let Some(memory) = self.live_memory.take(address, LIVE_BYTES + GROUP_ID_COPIES * key.group_id.len())
+        else {
+            // One of an earlier leadership must not keep the memory that its successor needs.
+            let former = all.remove(key)?;
+            drop(all);
+            former.end(ErrorCode::NotLeaderOrFollower);
+            return None;
+        };
         let key = ShareKey { group_id: key.group_id.detached(), ..*key };
-        let live = LivePartition::new(key.clone(), leader_epoch, Arc::clone(replica));
+        let live = LivePartition::new(key.clone(), leader_epoch, Arc::clone(replica), memory);
         let former = all.insert(key, Arc::clone(&live));
         drop(all);
         if let Some(former) = former {
@@ -159,7 +177,7 @@ impl ShareService {
                 () = stopping.cancelled() => {}
             }
         });
-        live
+        Some(live)
     }
 
     /// The share-partition, if it is there and of use.
@@ -202,7 +220,7 @@ impl ShareService {
         let settings = self.settings(&live.key.group_id);
         let mut start_offset = state.start_offset;
         if start_offset == NO_START_OFFSET {
-            start_offset = first_offset(&live.replica, settings)?;
+            start_offset = self.first_offset(&live.replica, settings).await?;
             let begins = Command::Write {
                 state_epoch: state.state_epoch,
                 leader_epoch,
@@ -225,6 +243,21 @@ impl ShareService {
         machine.log_ends_at(view.log_end_offset.max(0));
         machine.log_starts_at(view.log_start_offset);
         Ok((machine, state.state_epoch))
+    }
+
+    /// A search by time may decompress a large batch, and one fetch can start thousands. So they run one at a time, and not on a worker.
+    async fn first_offset(
+        &self,
+        replica: &Arc<Partition>,
+        settings: GroupSettings,
+    ) -> Result<i64, ErrorCode> {
+        if !matches!(settings.reset, OffsetReset::By(_)) {
+            return first_offset(replica, settings);
+        }
+        let _turn = self.search_turn.lock().await;
+        let replica = Arc::clone(replica);
+        let found = tokio::task::spawn_blocking(move || first_offset(&replica, settings)).await;
+        found.unwrap_or(Err(ErrorCode::UnknownServerError))
     }
 
     /// Takes what a member says of one partition; answers when it is written.

@@ -43,6 +43,7 @@ use tokio_util::task::TaskTracker;
 use ottla_link::{Clock, Counter};
 use ottla_partitions::ReplicaManager;
 
+use crate::client_memory::ClientMemory;
 use crate::memory::CoordinatorMemory;
 use crate::peers::Peers;
 use crate::shard::Shard;
@@ -56,6 +57,8 @@ pub use sessions::ShareConnection;
 
 /// Estimated memory for the share states that a broker keeps. More are refused with POLICY_VIOLATION.
 const STATES_BYTES_MAX: usize = 512 << 20;
+/// Estimated memory for the share-partitions that a broker serves. Fetches leave out further ones.
+const LIVE_BYTES_MAX: usize = 512 << 20;
 
 /// What share groups are configured with beside the group machine's own settings.
 #[derive(Debug, Clone)]
@@ -165,6 +168,7 @@ pub struct ShareService {
     /// Held by who creates the topic of share states: when the controller refused it.
     creation: tokio::sync::Mutex<Option<tokio::time::Instant>>,
     live: Mutex<BTreeMap<ShareKey, Arc<LivePartition>>>,
+    live_memory: Arc<ClientMemory>,
     sessions: Mutex<ShareSessions>,
     connections: std::sync::atomic::AtomicU64,
     /// A lock may be over earlier than the timer knows.
@@ -172,6 +176,8 @@ pub struct ShareService {
     /// Limits how many tasks build batches of dead letters at the same time.
     dead_letter_turns: Semaphore,
     dead_letter_leaders: Peers,
+    /// Held during a search for a first offset by time.
+    search_turn: tokio::sync::Mutex<()>,
     /// What is counted.
     pub counters: ShareCounters,
 }
@@ -190,11 +196,13 @@ impl ShareService {
             coordinators: Peers::new("ottla-share", persister::ANSWER_TIMEOUT),
             creation: tokio::sync::Mutex::default(),
             live: Mutex::default(),
+            live_memory: ClientMemory::new("share partitions", LIVE_BYTES_MAX),
             sessions,
             connections: std::sync::atomic::AtomicU64::new(1),
             lock_taken: Notify::new(),
             dead_letter_turns: Semaphore::new(dead_letters::WRITES_AT_ONCE),
             dead_letter_leaders: Peers::new("ottla-dead-letters", dead_letters::ANSWER_TIMEOUT),
+            search_turn: tokio::sync::Mutex::default(),
             counters: ShareCounters::default(),
         });
         let (timer, stopping) = (Arc::clone(&service), service.foundation.stopping.clone());

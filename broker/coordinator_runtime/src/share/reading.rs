@@ -1,6 +1,7 @@
 //! ShareFetch: reads partitions that may have records, gives the records to the member, and waits if there are none.
 
 use std::fs::File;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +21,7 @@ use tokio::time::Instant;
 use super::ShareService;
 use super::live::LivePartition;
 use super::settings::GroupSettings;
+use crate::client_memory::ShardMemory;
 
 /// What is read of one partition at a time, in bytes: the batches are looked at here before they are sent.
 pub(super) const READ_BYTES_MAX: usize = 1024 * 1024;
@@ -126,13 +128,18 @@ impl ShareService {
         let session = SessionKey { group_id: fetch.group_id.clone(), member_id: fetch.member_id.clone() };
         let mut wait = fetch.reader.wait_for(fetch.partitions.len());
         loop {
-            if !self.sessions.lock().contains(&session) {
+            // Each lock keeps the member's id, so all of them share the session's copy.
+            let Some((member_id, owner)) = self.sessions.lock().member_and_owner(&session) else {
                 return Some(found); // Who waits after that would get records that nobody takes back.
-            }
+            };
+            let address = ShardMemory::address_of(owner.rsplit('@').next());
             // The first look loads what is not here yet; to wait for more bytes, nothing may be given before.
-            if fetch.bytes_min <= 1 || wait.is_none() || Instant::now() >= deadline || self.has_enough(fetch)
+            if fetch.bytes_min <= 1
+                || wait.is_none()
+                || Instant::now() >= deadline
+                || self.has_enough(fetch, address)
             {
-                self.look(fetch, &mut found);
+                self.look(fetch, &member_id, address, &mut found);
             }
             if !found.is_empty() || Instant::now() >= deadline {
                 return Some(found);
@@ -152,12 +159,14 @@ impl ShareService {
     }
 
     /// Whether there are as many bytes as are asked for, or something else that the member is to hear.
-    fn has_enough(self: &Arc<Self>, fetch: &ShareFetch) -> bool {
+    fn has_enough(self: &Arc<Self>, fetch: &ShareFetch, address: Option<IpAddr>) -> bool {
         let settings = self.settings(&fetch.group_id);
         let mut bytes = 0;
         for partition in &fetch.partitions {
             let Ok((replica, leader_epoch)) = self.led(*partition) else { return true };
-            let live = self.live(&key_of(fetch, *partition), &replica, leader_epoch);
+            let Some(live) = self.live(&key_of(fetch, *partition), &replica, leader_epoch, address) else {
+                continue;
+            };
             let inner = live.lock();
             if inner.ended.is_some() {
                 return true;
@@ -218,7 +227,13 @@ impl ShareService {
     }
 
     /// One look at every partition, as far as there is room.
-    fn look(self: &Arc<Self>, fetch: &ShareFetch, found: &mut Vec<SharePartitionAnswer>) {
+    fn look(
+        self: &Arc<Self>,
+        fetch: &ShareFetch,
+        member_id: &Text,
+        address: Option<IpAddr>,
+        found: &mut Vec<SharePartitionAnswer>,
+    ) {
         let settings = self.settings(&fetch.group_id);
         let mut records_left = fetch.wanted.records_max;
         let mut bytes_left = fetch.bytes_max;
@@ -239,9 +254,11 @@ impl ShareService {
                     continue;
                 }
             };
-            let live = self.live(&key_of(fetch, *partition), &replica, leader_epoch);
+            let Some(live) = self.live(&key_of(fetch, *partition), &replica, leader_epoch, address) else {
+                continue;
+            };
             let wanted = Wanted { records_max: records_left, ..fetch.wanted };
-            let answer = self.look_at(fetch, &live, settings, wanted, bytes_left);
+            let answer = self.look_at(member_id, &live, settings, wanted, bytes_left);
             let Some(answer) = answer else { continue };
             records_left -= answer.acquired.iter().map(|part| part.last - part.first + 1).sum::<i64>();
             bytes_left =
@@ -254,7 +271,7 @@ impl ShareService {
 
     fn look_at(
         self: &Arc<Self>,
-        fetch: &ShareFetch,
+        member_id: &Text,
         live: &Arc<LivePartition>,
         settings: GroupSettings,
         wanted: Wanted,
@@ -272,7 +289,7 @@ impl ShareService {
         let machine = inner.machine.as_mut()?;
         machine.set_limits(settings.limits);
         let expired = machine.expire_locks(self.clock.monotonic_ms());
-        let answer = self.acquire(fetch, live, machine, settings.isolation, wanted, bytes_max);
+        let answer = self.acquire(member_id, live, machine, settings.isolation, wanted, bytes_max);
         drop(inner);
         if expired {
             self.save(live);
@@ -285,7 +302,7 @@ impl ShareService {
 
     fn acquire(
         &self,
-        fetch: &ShareFetch,
+        member_id: &Text,
         live: &LivePartition,
         machine: &mut SharePartition,
         isolation: Isolation,
@@ -326,7 +343,7 @@ impl ShareService {
         };
         let fetched = fetched(&batches, &result);
         let now_ms = self.clock.monotonic_ms();
-        let acquired = machine.acquire(now_ms, &fetch.member_id.detached(), offset, &fetched, wanted);
+        let acquired = machine.acquire(now_ms, member_id, offset, &fetched, wanted);
         let (first, last) = (acquired.first()?.first, acquired.last()?.last);
         let records = acquired.iter().map(|part| usize::try_from(part.last - part.first + 1).unwrap_or(0));
         self.counters.acquired_records.add(records.sum());

@@ -31,6 +31,9 @@ use crate::shard::{Shard, WrittenMarker};
 const WRITE_MARKERS_VERSION: i16 = 2;
 /// Transactions in one request.
 const MARKERS_PER_REQUEST_MAX: usize = 1_000;
+/// A request takes no further transaction once it has so many partitions. A broker refuses a request with too many items, however often
+/// it comes, and with it the markers of all other producers.
+const PARTITIONS_PER_REQUEST: usize = 20_000;
 /// While an answer is awaited: how often it is looked at whether the broker is alive at all.
 const ALIVE_CHECK: Duration = Duration::from_millis(500);
 
@@ -191,7 +194,7 @@ impl Delivery {
         static UNREACHABLE: LogLimit = LogLimit::of_troubles();
         let mut connection: Option<Peer> = None;
         let mut batch = Vec::new();
-        while jobs.recv_many(&mut batch, MARKERS_PER_REQUEST_MAX).await > 0 {
+        while next_request(&mut jobs, &mut batch, |job| job.partitions.len()).await {
             let answer = match self.ask(broker, &mut connection, &batch).await {
                 Ok(answer) => answer,
                 Err(error) => {
@@ -249,6 +252,23 @@ impl Delivery {
         let security = &self.replicas.shared().options.peer_security;
         Peer::connect(&host, port, "ottla-markers", self.timeout, security).await.map_err(Some)
     }
+}
+
+/// Waits for jobs and moves those for one request into `batch`. Returns false if no more can come.
+async fn next_request<T>(
+    jobs: &mut mpsc::UnboundedReceiver<T>,
+    batch: &mut Vec<T>,
+    partitions_of: fn(&T) -> usize,
+) -> bool {
+    let mut next = jobs.recv().await;
+    let mut partitions = 0;
+    while let Some(job) = next {
+        partitions += partitions_of(&job);
+        batch.push(job);
+        let has_room = batch.len() < MARKERS_PER_REQUEST_MAX && partitions < PARTITIONS_PER_REQUEST;
+        next = if has_room { jobs.try_recv().ok() } else { None };
+    }
+    !batch.is_empty()
 }
 
 fn marker_of(job: &Job) -> Marker {
@@ -372,5 +392,24 @@ impl WrittenMarkers {
             }
         }
         self.outcomes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn large_transactions_go_into_several_requests() {
+        let (sender, mut jobs) = mpsc::unbounded_channel();
+        for partitions in [1, PARTITIONS_PER_REQUEST, 2, 3] {
+            sender.send(partitions).unwrap();
+        }
+        drop(sender);
+        let (mut requests, mut batch) = (Vec::new(), Vec::new());
+        while next_request(&mut jobs, &mut batch, |partitions| *partitions).await {
+            requests.push(std::mem::take(&mut batch));
+        }
+        assert_eq!(requests, [[1, PARTITIONS_PER_REQUEST], [2, 3]]);
     }
 }
