@@ -177,6 +177,7 @@ async fn committed_to(
         leader_epoch,
         written_bytes: 0,
         work_bytes: 0,
+        is_flush_due: false,
     };
     while !is_resigned() {
         let waiter = Waiter::new(1);

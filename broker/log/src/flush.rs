@@ -158,6 +158,11 @@ impl Log {
         unsynced.map(Segment::size).sum::<u64>() >= SMALL_SEGMENT_BYTES
     }
 
+    /// Records that were appended since the last flush began.
+    pub fn unflushed_records(&self) -> i64 {
+        self.unflushed_records
+    }
+
     /// Whether a flush was begun with this log, and not with one that was here before it.
     pub fn has_begun(&self, ticket: &FlushTicket) -> bool {
         Arc::ptr_eq(&ticket.health, &self.health)

@@ -124,7 +124,8 @@ impl Log {
     pub fn aborted_transactions(&self, from: i64, to: i64) -> Result<Vec<Aborted>, LogError> {
         let mut found = Vec::new();
         for segment in &self.segments[self.segment_of(from)..] {
-            for aborted in segment.transactions.read()? {
+            for aborted in segment.transactions.read_from(from)? {
+                let aborted = aborted?;
                 if aborted.last_offset >= from && aborted.first_offset < to {
                     found.push(aborted);
                 }

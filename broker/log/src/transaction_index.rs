@@ -1,6 +1,9 @@
 //! Reads and writes `.txnindex` files, which list the aborted transactions that end in a segment. Consumers with `read_committed`
 //! use them to skip aborted records.
 
+use std::fs::File;
+use std::io::{BufReader, Read, Seek, SeekFrom};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -22,6 +25,36 @@ pub struct Aborted {
     pub last_offset: i64,
     /// The last stable offset when the marker was written.
     pub last_stable_offset: i64,
+}
+
+impl Aborted {
+    fn parse(entry: &[u8]) -> Self {
+        let number =
+            |at: usize| entry.get(at..at + 8).and_then(|b| b.try_into().ok()).map_or(0, i64::from_be_bytes);
+        Self {
+            producer_id: number(2),
+            first_offset: number(10),
+            last_offset: number(18),
+            last_stable_offset: number(26),
+        }
+    }
+}
+
+/// Moves to the first entry whose marker is at or behind an offset. Returns how many entries are left from there.
+fn seek_marker(mut file: &File, offset: i64) -> std::io::Result<u64> {
+    let count = file.metadata()?.len() / ENTRY_BYTES as u64;
+    let (mut low, mut high, mut entry) = (0, count, [0; ENTRY_BYTES]);
+    while low < high {
+        let middle = low.midpoint(high);
+        file.read_exact_at(&mut entry, middle * ENTRY_BYTES as u64)?;
+        if Aborted::parse(&entry).last_offset < offset {
+            low = middle + 1;
+        } else {
+            high = middle;
+        }
+    }
+    file.seek(SeekFrom::Start(low * ENTRY_BYTES as u64))?;
+    Ok(count - low)
 }
 
 /// The file of one segment; it is there only if something was aborted.
@@ -75,18 +108,23 @@ impl TransactionIndex {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
             Err(error) => return Err(LogError::io_at("cannot read", &self.file)(error)),
         };
-        let number = |entry: &[u8], at: usize| {
-            entry.get(at..at + 8).and_then(|b| b.try_into().ok()).map_or(0, i64::from_be_bytes)
-        };
-        Ok(bytes
-            .chunks_exact(ENTRY_BYTES)
-            .map(|entry| Aborted {
-                producer_id: number(entry, 2),
-                first_offset: number(entry, 10),
-                last_offset: number(entry, 18),
-                last_stable_offset: number(entry, 26),
-            })
-            .collect())
+        Ok(bytes.chunks_exact(ENTRY_BYTES).map(Aborted::parse).collect())
+    }
+
+    /// The entries whose markers are at or behind an offset, read as they are needed. Every fetch asks, and a file can have millions.
+    pub(crate) fn read_from(
+        &self,
+        offset: i64,
+    ) -> Result<impl Iterator<Item = Result<Aborted, LogError>>, LogError> {
+        let failed = |error| LogError::io_at("cannot read", &self.file)(error);
+        let file = fs::open_if_there(&self.path())?;
+        let left = file.as_ref().map_or(Ok(0), |file| seek_marker(file, offset)).map_err(failed)?;
+        let mut reader = file.map(BufReader::new);
+        Ok((0..left).map_while(move |_| {
+            let mut entry = [0; ENTRY_BYTES];
+            let read = reader.as_mut()?.read_exact(&mut entry);
+            Some(read.map(|()| Aborted::parse(&entry)).map_err(failed))
+        }))
     }
 
     /// Forgets transactions whose marker is at or behind an offset.
@@ -102,5 +140,28 @@ impl TransactionIndex {
     /// Where the file is.
     pub fn path(&self) -> PathBuf {
         self.file.path()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::segment_file::Kind;
+
+    #[test]
+    fn reading_begins_at_the_first_marker_that_matters() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = SegmentFile::new(&Arc::from(directory.path()), 0, Kind::Transactions, false);
+        let mut index = TransactionIndex::new(file);
+        assert_eq!(index.read_from(0).unwrap().count(), 0);
+        for last_offset in (1..600).step_by(2) {
+            let (first_offset, last_stable_offset) = (last_offset - 1, last_offset + 1);
+            index.push(Aborted { producer_id: 7, first_offset, last_offset, last_stable_offset }).unwrap();
+        }
+        let all = index.read().unwrap();
+        for offset in [0, 1, 2, 3, 300, 598, 599, 600] {
+            let read: Vec<_> = index.read_from(offset).unwrap().map(Result::unwrap).collect();
+            assert_eq!(read, all[usize::try_from(offset / 2).unwrap()..], "{offset}");
+        }
     }
 }

@@ -54,6 +54,8 @@ pub struct AppendedRecords {
     pub written_bytes: usize,
     /// Estimated time that a client's records took, as the number of uncompressed bytes that can be checked in that time.
     pub work_bytes: u64,
+    /// These records have reached `flush.messages`: the producer waits for the leader's disk.
+    pub is_flush_due: bool,
 }
 
 /// State of an append with acks=all.
@@ -334,14 +336,19 @@ impl Partition {
             leader_epoch,
             written_bytes: if info.is_duplicate { 0 } else { bytes },
             work_bytes: 0,
+            is_flush_due: !info.is_duplicate && self.is_flush_due(state),
         })
     }
 
     /// Notes that the partition has bytes that may have to be flushed before they count.
     pub(super) fn sync_later(&self, state: &State) {
-        if self.loaded_rules().is_synced_only() {
+        if self.loaded_rules().is_synced_only() || self.is_flush_due(state) {
             state.log_dir.sync_queue.put(self.id(), ());
         }
+    }
+
+    fn is_flush_due(&self, state: &State) -> bool {
+        state.log.as_ref().is_some_and(|log| self.loaded_rules().is_flush_due(log.unflushed_records()))
     }
 
     fn refuse_append(&self, state: &mut State, error: LogError, wakes: &mut Wakes) -> ProduceRefusal {

@@ -173,7 +173,7 @@ fn timer(period_ms: u64) -> tokio::time::Interval {
     timer
 }
 
-/// Syncs what partitions of one directory with `flush.messages=1` have appended. While one round is at the disk the next one
+/// Syncs what partitions of one directory with `flush.messages` have appended. While one round is at the disk the next one
 /// gathers: that is what makes one sync serve many appends. The files of a round are synced side by side, for the file system
 /// brings them to the disk with one commit of its journal then; another directory's disk is waited for by nobody here.
 async fn group_commit(manager: Arc<ReplicaManager>, log_dir: Arc<LogDir>) {

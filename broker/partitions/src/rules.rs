@@ -11,11 +11,11 @@ use ottla_metadata::image::MetadataImage;
 use ottla_replica::MachineOptions;
 use ottla_tier::{Limits, TierRules};
 use ottla_wire::compression::Codec;
-use ottla_wire::records::TimestampType;
 use ottla_wire::records::inspect::Inspector;
 use ottla_wire::records::validate::{
     ProduceRules, Refusal, RefusalReason, TargetCompression, ValidatedBatch, validate_inspected,
 };
+use ottla_wire::records::{BatchHeader, TimestampType};
 
 use super::appends::{ClientRequest, ProduceRefusal};
 use super::options::ReplicaOptions;
@@ -30,6 +30,8 @@ const EXPANSION_MAX: &str = "ottla.records.expansion.max";
 const DECOMPRESSED_SMALL_BYTES: u64 = 4 << 20;
 /// The same for batches that the broker compresses again with the codec of the topic. With a slow codec, that can take a second.
 const RECOMPRESSED_SMALL_BYTES: u64 = 1 << 20;
+/// The same for the size of a compressed batch as it was sent. Empty blocks decompress to nothing, and each has tables to build.
+const COMPRESSED_SMALL_BYTES: usize = 2 << 20;
 /// To compress a byte takes at worst so many times as long as to check it: with LZ4, Snappy and the fast levels of Zstandard, and with
 /// the others. Gzip needs more than a microsecond for each byte of a random text of two letters.
 const FAST_CODEC_FACTOR: u64 = 4;
@@ -123,7 +125,8 @@ fn log_config(topic: &TopicConfig, producer_id_expiration_ms: i64) -> LogConfig 
         min_compaction_lag_ms: topic.min_compaction_lag_ms,
         max_compaction_lag_ms: topic.max_compaction_lag_ms,
         delete_retention_ms: topic.delete_retention_ms,
-        flush_messages: topic.flush_messages,
+        // The log would sync within the append, on a thread that serves all clients. The group commit does it instead.
+        flush_messages: i64::MAX,
         flush_ms: topic.flush_ms,
         producer_id_expiration_ms,
         is_tiered: topic.tier.is_some(),
@@ -246,6 +249,11 @@ impl Rules {
         self.flush_messages <= 1
     }
 
+    /// Whether `flush.messages` asks for a flush after so many records.
+    pub fn is_flush_due(&self, unflushed_records: i64) -> bool {
+        unflushed_records >= self.flush_messages
+    }
+
     /// Validates the records of a producer and converts them to the format in which the log stores them. This can take seconds.
     pub fn check(
         &self,
@@ -269,6 +277,14 @@ impl Rules {
         inspector: Option<&mut dyn Inspector>,
     ) -> Result<Checked, Unchecked> {
         let rules = self.produce_rules(request.version, request.now_ms);
+        let is_compressed =
+            || BatchHeader::parse(&records).is_ok_and(|header| header.codec() != Ok(Codec::None));
+        if records.len() > COMPRESSED_SMALL_BYTES
+            && records.len() <= rules.max_message_bytes
+            && is_compressed()
+        {
+            return Err(Unchecked::Large(records));
+        }
         let small_bytes = match rules.compression {
             TargetCompression::Producer => DECOMPRESSED_SMALL_BYTES,
             TargetCompression::Codec(..) => RECOMPRESSED_SMALL_BYTES,
@@ -323,10 +339,11 @@ fn stored(valid: &ValidatedBatch, records: Bytes, rules: &ProduceRules) -> Resul
         TimestampType::LogAppendTime => rules.now_ms,
         TimestampType::CreateTime => -1,
     };
+    let checked_bytes = valid.plain_bytes.max(records.len() as u64).max(BATCH_WORK_BYTES);
     Ok(Checked {
         records: valid.store(records, rules)?.freeze(),
         log_append_time_ms,
-        work_bytes: valid.plain_bytes.max(BATCH_WORK_BYTES).saturating_add(compression_work_bytes(&valid)),
+        work_bytes: checked_bytes.saturating_add(compression_work_bytes(&valid)),
     })
 }
 
@@ -342,9 +359,31 @@ fn refusal(refusal: Refusal) -> ProduceRefusal {
 
 #[cfg(test)]
 mod tests {
-    use ottla_wire::records::{BatchBuilder, BatchOptions};
+    use ottla_wire::records::{BatchBuilder, BatchOptions, set_max_timestamp};
 
     use super::*;
+
+    #[test]
+    fn empty_compressed_blocks_count_as_work() {
+        let properties = [("message.max.bytes".to_owned(), "10000000".to_owned())].into();
+        let rules = Rules::of(&MetadataImage::default(), &properties, 1, "t");
+        let check = |padding_bytes: usize| {
+            let mut builder =
+                BatchBuilder::new(BatchOptions { codec: Codec::Gzip, ..BatchOptions::default() });
+            builder.add(0, None, Some(b"value"), &[]).unwrap();
+            let mut batch = builder.finish().unwrap().to_vec();
+            // Stored blocks without content, after the headers of the batch and of gzip.
+            batch.splice(71..71, [0, 0, 0, 0xff, 0xff].repeat(padding_bytes / 5));
+            let length = u32::try_from(batch.len() - 12).unwrap();
+            batch[8..12].copy_from_slice(&length.to_be_bytes());
+            // This renews the checksum.
+            set_max_timestamp(&mut batch, TimestampType::CreateTime, 0).unwrap();
+            let request = ClientRequest { acks: 1, version: 9, verified: None, now_ms: 0, has_turn: false };
+            rules.check_quickly(batch.into(), &request, None)
+        };
+        assert!(check(50_000).unwrap().work_bytes > 50_000);
+        assert!(matches!(check(COMPRESSED_SMALL_BYTES), Err(Unchecked::Large(_))));
+    }
 
     /// `None`: the records need a turn, or a better one.
     fn work_bytes(codec: &str, level: &str, value_bytes: usize, has_turn: bool) -> Option<u64> {

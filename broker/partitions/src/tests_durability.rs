@@ -70,6 +70,25 @@ async fn acks_1_waits_for_the_leaders_disk_when_every_record_is_flushed() {
     assert_eq!(partition.synced_result(&appended), AckState::Failed(ErrorCode::NotLeaderOrFollower));
 }
 
+/// One request can write to thousands of partitions, and the thread that appends serves other clients too.
+#[test]
+fn an_append_leaves_the_flush_that_is_due_to_the_group_commit() {
+    let directory = tempfile::tempdir().unwrap();
+    let manager = start(directory.path(), &[("log.flush.interval.messages", "2")]);
+    let partition = led(&manager, &[1], 1, 5);
+    let append = || partition.append_as_leader(batch(), 1, Clock::wall_ms()).unwrap();
+    for _ in 0..2 {
+        assert!(!append().is_flush_due);
+        assert!(partition.log_dir().sync_queue.take_now().is_empty());
+        let appended = append();
+        assert!(appended.is_flush_due);
+        assert_eq!(partition.synced_result(&appended), AckState::Pending);
+        assert_eq!(partition.log_dir().sync_queue.take_now().len(), 1);
+        assert!(partition.sync());
+        assert_eq!(partition.synced_result(&appended), AckState::Done);
+    }
+}
+
 /// What recovery has read may not be on disk: it is synced without an append, or nobody ever reads it again.
 #[test]
 fn what_a_crash_left_unsynced_is_synced_and_counts() {

@@ -224,6 +224,7 @@ impl Partition {
             leader_epoch,
             written_bytes: 0,
             work_bytes: 0,
+            is_flush_due: false,
         })
     }
 

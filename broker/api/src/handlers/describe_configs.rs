@@ -21,6 +21,8 @@ use crate::loggers;
 /// Properties in one answer at most. Groups and subscriptions have all of theirs without being there: a name of one byte is answered by
 /// kilobytes.
 const CONFIGS_MAX: usize = 400_000;
+/// A property counts once more for so many bytes of its values. A topic with a short name can have very long lists of throttled replicas.
+const VALUE_BYTES_PER_CONFIG: usize = 128;
 
 pub(super) fn handle(
     dispatcher: &Dispatcher,
@@ -59,7 +61,7 @@ pub(super) fn handle(
             match described {
                 Ok(configs) => {
                     // What the filter leaves out was work too.
-                    room = room.saturating_sub(configs.len());
+                    room = room.saturating_sub(configs.iter().map(weight).sum());
                     let wanted: Option<BTreeSet<&str>> =
                         keys.as_ref().map(|keys| keys.iter().map(|key| &**key).collect());
                     answer.configs = configs
@@ -79,6 +81,12 @@ pub(super) fn handle(
         })
         .collect();
     call.ready(&DescribeConfigsResponse { results, ..Default::default() })
+}
+
+/// How much of [`CONFIGS_MAX`] a property takes.
+fn weight(config: &DescribedConfig) -> usize {
+    let values = config.synonyms.iter().map(|(_, value, _)| value).chain([&config.value]);
+    1 + values.flatten().map(String::len).sum::<usize>() / VALUE_BYTES_PER_CONFIG
 }
 
 fn describe(
@@ -164,5 +172,26 @@ fn to_answer(config: DescribedConfig, with_synonyms: bool, with_documentation: b
         },
         config_type: config.config_type,
         documentation: with_documentation.then(|| Text::from(config.documentation)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_values_fill_a_response_sooner() {
+        let config = |bytes| DescribedConfig {
+            name: String::new(),
+            value: Some("1".repeat(bytes)),
+            read_only: false,
+            source: 1,
+            sensitive: false,
+            config_type: 1,
+            documentation: "",
+            synonyms: vec![(String::new(), Some("1".repeat(bytes)), 1)],
+        };
+        assert_eq!(weight(&config(20)), 1);
+        assert!(CONFIGS_MAX / weight(&config(60_000)) * 120_000 < 64 << 20);
     }
 }

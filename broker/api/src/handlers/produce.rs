@@ -64,7 +64,7 @@ struct Open {
     partition: usize,
     replica: Arc<Partition>,
     appended: AppendedRecords,
-    /// With acks=1 and `flush.messages=1`, wait only for the leader's own disk.
+    /// It waits for the leader's own disk, because of `flush.messages`, and not for followers.
     is_own_disk: bool,
 }
 
@@ -508,15 +508,24 @@ impl Append {
                 self.context.metrics.produced_records.inc_by(records as u64);
                 replica.traffic.produced_bytes.add(length);
                 replica.traffic.produced_records.add(records);
-                let is_own_disk = self.acks == 1 && replica.is_synced_only();
-                if self.acks == -1 || is_own_disk {
-                    self.open.push(Open {
-                        topic,
-                        partition,
-                        replica: Arc::clone(replica),
-                        appended,
-                        is_own_disk,
-                    });
+                let open = |is_own_disk| Open {
+                    topic,
+                    partition,
+                    replica: Arc::clone(replica),
+                    appended,
+                    is_own_disk,
+                };
+                // With `flush.messages=1`, the high watermark already waits for the disk.
+                let waits_for_disk = if replica.is_synced_only() {
+                    self.acks == 1
+                } else {
+                    self.acks != 0 && appended.is_flush_due
+                };
+                if waits_for_disk {
+                    self.open.push(open(true));
+                }
+                if self.acks == -1 {
+                    self.open.push(open(false));
                 }
                 PartitionResponse {
                     index,
