@@ -127,8 +127,8 @@ fn first_state(state: &KafkaState, reports: &BTreeMap<i32, NodeReport>) -> Kafka
             }
         }
         partition.has_records = logs.values().any(|log| log.log_end > 0);
-        partition.has_flushed_member =
-            partition.isr.iter().any(|id| logs.contains_key(id) && flushed.contains(id));
+        let mut members = partition.isr.iter().chain(&partition.eligible_leader_replicas);
+        partition.has_flushed_member = members.any(|id| logs.contains_key(id) && flushed.contains(id));
         partition.returning = returning(partition, &logs);
     }
     keep_minimum(&mut first, reports);

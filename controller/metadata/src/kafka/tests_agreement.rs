@@ -174,13 +174,15 @@ fn complete_replicas_return_and_so_does_one_that_has_more_than_they_have() {
         (partition.isr, partition.eligible_leader_replicas, partition.returning),
         (vec![3], vec![2], vec![2, 3])
     );
-    let longer = changed(reports(&[3], &[]), 1, |report| report.directories[0].replicas[0].log_end = 11);
-    let partition = first_partition(&longer);
-    assert_eq!(
-        (partition.returning, partition.has_flushed_member),
-        (vec![3], true),
-        "node 3 has lost nothing"
-    );
+    for complete in [reports(&[3], &[]), reports(&[], &[3])] {
+        let partition =
+            first_partition(&changed(complete, 1, |report| report.directories[0].replicas[0].log_end = 11));
+        assert_eq!(
+            (partition.returning, partition.has_flushed_member),
+            (vec![3], true),
+            "node 3 has lost nothing"
+        );
+    }
     let log_of_first = |last_epoch| {
         let killed = changed(reports(&[3], &[]), 3, |report| report.directories[0].stopped_broker_epoch = -1);
         changed(killed, 1, move |report| {
