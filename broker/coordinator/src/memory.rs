@@ -36,6 +36,11 @@ pub(crate) fn of_all<'a>(texts: impl IntoIterator<Item = &'a Text>) -> usize {
     texts.into_iter().map(|text| of_bytes(text.as_bytes())).sum()
 }
 
+/// The set of a classic group's topics. The bytes of their names count with the members, and so do the first few places.
+pub(crate) fn of_subscribed_topics(count: usize) -> usize {
+    of_texts(count.saturating_sub(MEMBER_BYTES / TEXT_BYTES), 0)
+}
+
 /// What a member told, with its id, which several records repeat; nothing if it has told nothing yet.
 pub(crate) fn of_member(member_id: &Text, told: usize) -> usize {
     if told == 0 { 0 } else { told + 2 * of_bytes(member_id.as_bytes()) }

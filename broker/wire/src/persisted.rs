@@ -55,10 +55,13 @@ pub fn decode_value<V: Persisted>(bytes: &Bytes) -> Decoded<V> {
     decode_to_end(&mut decoder, version)
 }
 
+/// Topics and partitions in one subscription or assignment. A request carries these as bytes, so its own limit on items does not see them.
+pub const CONSUMER_PROTOCOL_ITEMS_MAX: usize = 200_000;
+
 /// Reads a subscription or assignment of the consumer protocol: a newer version is read as the newest that is known, and
 /// what follows its fields is ignored, since the protocol only ever appends fields.
 pub fn decode_consumer_protocol<V: Persisted>(bytes: &Bytes) -> Decoded<V> {
-    let mut decoder = Decoder::new(bytes.clone());
+    let mut decoder = Decoder::new(bytes.clone()).with_items_max(CONSUMER_PROTOCOL_ITEMS_MAX);
     let version = decoder.i16()?;
     V::decode(&mut decoder, version.min(*V::VERSIONS.end()))
 }

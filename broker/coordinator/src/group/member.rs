@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use ottla_wire::decode::Decoder;
 use ottla_wire::messages::Message;
-use ottla_wire::persisted::ConsumerProtocolSubscription;
+use ottla_wire::persisted::{CONSUMER_PROTOCOL_ITEMS_MAX, ConsumerProtocolSubscription};
 use ottla_wire::text::Text;
 
 use super::command::{JoinedMember, Protocol, RequestToken};
@@ -416,6 +416,7 @@ impl LiveGroup {
         self.told_bytes
             + self.members.len() * memory::MEMBER_BYTES
             + self.pending_members.memory_bytes()
+            + memory::of_subscribed_topics(self.subscribed_topics.as_ref().map_or(0, BTreeSet::len))
             + self.consumer.as_ref().map_or(0, |consumer| consumer.memory_bytes())
             + self.share.as_ref().map_or(0, |share| share.memory_bytes())
             + self.streams.as_ref().map_or(0, |streams| streams.memory_bytes())
@@ -512,7 +513,7 @@ impl LiveGroup {
     }
 
     /// The topics that consumers subscribe to. None: cannot be told (another protocol type, or metadata of a form that
-    /// is not the consumers').
+    /// is not the consumers', or too many topics).
     pub(crate) fn compute_subscribed_topics(&self) -> Option<BTreeSet<Text>> {
         if self.protocol_type.as_deref() != Some(CONSUMER_PROTOCOL_TYPE) {
             return None;
@@ -524,6 +525,9 @@ impl LiveGroup {
         let mut topics = BTreeSet::new();
         for member in self.members.values() {
             topics.extend(subscribed_topics(member.metadata(Some(protocol)))?);
+            if topics.len() > CONSUMER_PROTOCOL_ITEMS_MAX {
+                return None;
+            }
         }
         Some(topics)
     }
@@ -576,7 +580,7 @@ pub(crate) fn milliseconds(value: i32) -> u64 {
 /// The topics of a consumer's metadata: the version in front, then the subscription. A later version than the newest
 /// known begins like that one.
 fn subscribed_topics(metadata: Bytes) -> Option<BTreeSet<Text>> {
-    let mut decoder = Decoder::new(metadata);
+    let mut decoder = Decoder::new(metadata).with_items_max(CONSUMER_PROTOCOL_ITEMS_MAX);
     let version = decoder.i16().ok()?;
     if version < 0 {
         return None;

@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::persisted::{
-    self, ConsumerProtocolAssignment, ConsumerProtocolSubscription, consumer_protocol_assignment,
+    self, CONSUMER_PROTOCOL_ITEMS_MAX, ConsumerProtocolAssignment, ConsumerProtocolSubscription,
+    consumer_protocol_assignment,
 };
 use ottla_wire::text::Text;
 
@@ -23,6 +24,7 @@ use crate::consumer_group::{
     Assigned, ClassicMetadata, ConsumerGroup, ConsumerMember, ConsumerRecord, CurrentAssignment,
     MemberMetadata, MemberState, Partitions, Refusal, TopicsView,
 };
+use crate::memory;
 
 /// The newest version of the consumers' own protocol.
 const CONSUMER_PROTOCOL_VERSION_MAX: i16 = 3;
@@ -32,7 +34,7 @@ pub(super) fn subscription_of(metadata: &Bytes) -> Option<ConsumerProtocolSubscr
     persisted::decode_consumer_protocol(metadata).ok()
 }
 
-/// Names to ids; topics that are gone are left out.
+/// Names to ids; topics that are gone, and partitions that do not exist, are left out.
 pub(super) fn partitions_by_id<'a>(
     topics: &TopicsView,
     named: impl Iterator<Item = (&'a Text, &'a Vec<i32>)>,
@@ -40,7 +42,10 @@ pub(super) fn partitions_by_id<'a>(
     let mut partitions = Partitions::new();
     for (name, numbers) in named {
         if let Some(topic) = topics.by_name(name) {
-            partitions.entry(topic.id).or_default().extend(numbers);
+            partitions
+                .entry(topic.id)
+                .or_default()
+                .extend(numbers.iter().filter(|number| (0..topic.partitions).contains(number)));
         }
     }
     partitions
@@ -94,10 +99,22 @@ impl Turn<'_> {
             return Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message));
         }
         let mut records = vec![ConsumerRecord::Group(Some((group.generation, 0)))];
+        let (mut partitions_count, mut needed_bytes) = (0, 0);
         // Members that never completed a join do not know their id: they join again.
         for member in group.members.values().filter(|member| !member.is_new) {
             let (metadata, assigned) =
                 self.upgraded_member(group, member).ok_or_else(|| group_not_found(&group.id))?;
+            // The leader of a classic group can give every partition to every member.
+            let count: usize = assigned.values().map(BTreeSet::len).sum();
+            partitions_count += count;
+            needed_bytes += count * memory::ASSIGNED_BYTES + memory::of_all(&metadata.topics);
+            if partitions_count > CONSUMER_PROTOCOL_ITEMS_MAX {
+                let message = "The classic group has too many assigned partitions to change its protocol while it has members.";
+                return Err(Refusal::new(ErrorCode::GroupMaxSizeReached, message));
+            }
+            if needed_bytes > self.machinery.memory_left() {
+                return Err(memory::used_up());
+            }
             let epochs = |numbers: &BTreeSet<i32>| -> BTreeMap<i32, i32> {
                 numbers.iter().map(|number| (*number, group.generation)).collect()
             };

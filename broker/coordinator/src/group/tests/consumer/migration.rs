@@ -92,6 +92,22 @@ fn a_classic_group_is_upgraded_while_it_runs_and_downgraded_when_the_last_consum
 }
 
 #[test]
+fn an_upgrade_takes_only_partitions_that_exist_and_only_if_there_is_memory_for_them() {
+    let mut h = harness(1_000);
+    classic(&mut h, 50_000);
+    h.machine.set_memory_left(100_000);
+    assert_eq!(Peer::new("m", &["t"]).join(&mut h), ErrorCode::CoordinatorNotAvailable);
+    assert_eq!(h.listing(), Some(("classic", "Stable")));
+    h.machine.set_memory_left(1_000_000);
+    assert_eq!(Peer::new("m", &["t"]).join(&mut h), ErrorCode::None);
+    assert!(h.memory.values().sum::<usize>() < 1_000_000);
+
+    let mut h = harness(4);
+    classic(&mut h, 300_000);
+    assert_eq!(Peer::new("m", &["t"]).join(&mut h), ErrorCode::GroupIdNotFound, "it is not even decoded");
+}
+
+#[test]
 fn what_cannot_be_upgraded_stays_as_it_is() {
     for policy in [MigrationPolicy::Disabled, MigrationPolicy::Downgrade] {
         let mut h = with_policy(policy);
