@@ -53,7 +53,11 @@ pub fn start(manager: &Arc<ReplicaManager>, tracker: &TaskTracker, stop: &Cancel
         }
         for partition in manager.partitions() {
             let files = partition.enforce_retention(Clock::steady_wall_ms());
-            manager.directories().delete_later(manager.shared(), files);
+            manager.directories().delete_later(
+                manager.shared(),
+                partition.rules().file_delete_delay_ms(),
+                files,
+            );
         }
     });
     every_on_disk(manager, tracker, stop, DELETION_CHECK_MS, |manager| {

@@ -248,7 +248,11 @@ impl Cleaner {
             let log = state.log.as_mut().ok_or(CompactionError::Superseded)?;
             let old = log.swap_cleaned(group)?;
             drop(state);
-            self.manager.directories().delete_later(self.manager.shared(), old);
+            self.manager.directories().delete_later(
+                self.manager.shared(),
+                partition.rules().file_delete_delay_ms(),
+                old,
+            );
             Ok(())
         };
         let report = compact(&plan, map, &mut throttle, &mut swap)?;

@@ -364,8 +364,8 @@ impl Directories {
     }
 
     /// Notes renamed files or directories for removal: readers that began before may still be sending them.
-    pub fn delete_later(&self, shared: &ReplicaShared, paths: Vec<PathBuf>) {
-        let due_ms = shared.grant.clock().monotonic_ms() + shared.options.delete_delay_ms;
+    pub fn delete_later(&self, shared: &ReplicaShared, delay_ms: u64, paths: Vec<PathBuf>) {
+        let due_ms = shared.grant.clock().monotonic_ms().saturating_add(delay_ms);
         self.deletions.lock().extend(paths.into_iter().map(|path| Deletion { due_ms, path }));
     }
 
@@ -496,7 +496,7 @@ impl Directories {
         log_dir.partitions.fetch_sub(1, Ordering::Relaxed);
         log_dir.stale_names.lock().insert(topic, id.index);
         match renamed {
-            Ok(path) => self.delete_later(shared, vec![path]),
+            Ok(path) => self.delete_later(shared, shared.options.delete_delay_ms, vec![path]),
             Err(error) => {
                 tracing::error!(topic, partition = id.index, %error, "cannot rename the directory of a removed replica");
                 log_dir.note(&error);

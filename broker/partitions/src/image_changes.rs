@@ -281,7 +281,7 @@ impl ReplicaManager {
         }
     }
 
-    /// The replica goes: its directory is renamed at once and removed after `file.delete.delay.ms`.
+    /// The replica goes: its directory is renamed at once and removed after `log.segment.delete.delay.ms`.
     fn delete(&self, partition: &Partition) {
         let Removed { log, log_dir, leaving } = partition.remove();
         let log = log.map(|log| *log);

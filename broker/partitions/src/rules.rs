@@ -230,6 +230,11 @@ impl Rules {
         self.log.compacts && !self.log.deletes
     }
 
+    /// `file.delete.delay.ms`: how long the files of a deleted segment stay.
+    pub fn file_delete_delay_ms(&self) -> u64 {
+        self.log.file_delete_delay_ms.unsigned_abs()
+    }
+
     /// `flush.ms`: flush records to disk after this time at the latest.
     pub fn flush_ms(&self) -> i64 {
         self.log.flush_ms

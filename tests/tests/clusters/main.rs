@@ -15,6 +15,7 @@ mod operator;
 mod processes;
 mod protocol;
 mod refused_starts;
+mod retention;
 mod schema_commands;
 mod share_groups;
 mod strangers;
