@@ -1,6 +1,9 @@
 """Measures what docs/tiered-storage.md states. Run it with -s, a release build and a quiet machine."""
 import collections
+import concurrent.futures
 import contextlib
+import itertools
+import os
 import statistics
 import subprocess
 import threading
@@ -66,36 +69,65 @@ def test_requests_for_each_gigabyte(pytestconfig, partitions):
         assert paid < 19
 
 
+@contextlib.contextmanager
+def store_on_idle_cores():
+    """Threads inherit their scheduling policy, so the store's threads only get what nobody else needs."""
+    with concurrent.futures.ThreadPoolExecutor(1, initializer=yield_to_others) as thread, thread.submit(Store).result() as store:
+        yield store
+
+
+def yield_to_others():
+    os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
+
+
 def test_latency_beside_fifty_readers_of_old_records(pytestconfig):
-    """Each reader gets 200 kB/s, so that the cores, which the store and the readers share with the nodes, are not the limit."""
-    with Store() as store, store.cluster(pytestconfig, **{"ottla.tier.cache.bytes": 256 * MIB}) as cluster:
-        old, live = cluster.topic(partitions=6, **TIERED, **{"segment.bytes": 16 * MIB}), cluster.topic(**TIERED)
-        ottla(cluster, f"perf produce {old} --records 60000 --record-size 10000 --batch-size 100000")
-        eventually(120, "old segments leave the disks", lambda: all(len(cluster.files(old, one)) == 1 for one in range(6)))
+    """The store and the readers stand for other machines, so they get only idle cores. Each reader takes 200 kB/s, or pauses."""
+    # Many short pairs, because the noise of a machine changes within seconds.
+    pairs_count, readers_count, step_bytes = 101, 50, 20_000
+    with store_on_idle_cores() as store, store.cluster(pytestconfig, **{"ottla.tier.cache.bytes": 256 * MIB}) as cluster:
+        old, live = cluster.topic(partitions=readers_count, **TIERED, **{"segment.bytes": 16 * MIB}), cluster.topic(**TIERED)
+        ottla(cluster, f"perf produce {old} --records {readers_count * 3_500} --record-size 10000 --batch-size 100000")
+        eventually(600, "old segments leave the disks", lambda: all(len(cluster.files(old, one)) == 1 for one in range(readers_count)))
+        os.sync()
 
-        def p99(readers):
-            with contextlib.ExitStack() as running:
-                for number in range(readers):
-                    line = f"consume {old} --partition {number % 6} --from {number * 100} --format %v"
-                    reader = running.enter_context(subprocess.Popen(command(cluster, line), stdout=subprocess.PIPE))
-                    running.callback(reader.kill)
-                    pipes.append(reader.stdout)
-                draining = threading.Thread(target=drain)
-                draining.start()
-                time.sleep(3)
-                measured = document(cluster, f"perf latency {live} --records 5000")
-                pipes.clear()
-                draining.join()
-                return measured["read"]["p99_ms"]
+        def drain(is_over):
+            yield_to_others()
+            read_bytes, began = 0, time.monotonic()
+            for step in itertools.count(1):
+                read_bytes += sum(len(reader.stdout.read(step_bytes)) for reader in readers)
+                if is_over.wait(began + step / 10 - time.monotonic()):
+                    return read_bytes / (time.monotonic() - began)
 
-        def drain():
-            while pipes:
-                for pipe in list(pipes):
-                    pipe.read(20_000)
-                time.sleep(0.1)
+        def p99():
+            time.sleep(0.25)
+            return document(cluster, f"perf latency {live} --records 2000")["read"]["p99_ms"]
 
-        pipes = []
-        pairs = [(p99(0), p99(50)) for _ in range(5)]
-        downloads = store.requests_for_records().count("GET")
-        print(f"p99 in ms without and with readers: {pairs}; median ratio {statistics.median(b / a for a, b in pairs):.2f}; {downloads} GETs")
-        assert downloads > 50
+        def p99_beside_readers():
+            is_over = threading.Event()
+            with concurrent.futures.ThreadPoolExecutor(1) as thread:
+                rate = thread.submit(drain, is_over)
+                try:
+                    measured = p99()
+                finally:
+                    is_over.set()
+            rates.append(rate.result())
+            return measured
+
+        with contextlib.ExitStack() as running:
+            readers, rates = [], []
+            for number in range(readers_count):
+                line = command(cluster, f"consume {old} --partition {number} --from beginning --format %v")
+                readers.append(running.enter_context(subprocess.Popen(["chrt", "--idle", "0", *line], stdout=subprocess.PIPE)))
+                running.callback(readers[-1].kill)
+            # Starting them is not part of the measurement, and neither is the first round.
+            assert all(reader.stdout.read(step_bytes) for reader in readers)
+            p99_beside_readers()
+            downloads = -store.requests_for_records().count("GET")
+            pairs = [(p99(), p99_beside_readers()) for _ in range(pairs_count)]
+            downloads += store.requests_for_records().count("GET")
+        ratios = [beside / alone for alone, beside in pairs]
+        low, median, high = statistics.quantiles(ratios)
+        print("median p99 in ms without and with readers:", *map(statistics.median, zip(*pairs)))
+        print(f"median ratio {median:.2f} (quartiles {low:.2f}, {high:.2f}); {statistics.median(rates) / 1e6:.1f} MB/s read; {downloads} GETs")
+        assert downloads > readers_count and statistics.median(rates) > 8e6, "the readers did not load the nodes"
+        assert median <= 1.1
