@@ -26,11 +26,11 @@ const NEW_REPLICAS_SKIP_STORE: &str = "follower.fetch.last.tiered.offset.enable"
 const EXPANSION_MAX: &str = "ottla.records.expansion.max";
 
 /// It takes a few milliseconds at most to check a batch that has this size after decompression, and no more records or headers than
-/// [`ITEMS_SMALL`]. Larger ones wait for their turn.
+/// [`ITEMS_SMALL`]. Its compressed blocks and their tables may take as long again. Larger ones wait for their turn.
 const DECOMPRESSED_SMALL_BYTES: u64 = 4 << 20;
 /// The same for batches that the broker compresses again with the codec of the topic. With a slow codec, that can take a second.
 const RECOMPRESSED_SMALL_BYTES: u64 = 1 << 20;
-/// The same for the size of a compressed batch as it was sent. Empty blocks decompress to nothing, and each has tables to build.
+/// The same for the size of a compressed batch as it was sent. Many bytes can decompress to nothing.
 const COMPRESSED_SMALL_BYTES: usize = 2 << 20;
 /// To compress a byte takes at worst so many times as long as to check it: with LZ4, Snappy and the fast levels of Zstandard, and with
 /// the others. Gzip needs more than a microsecond for each byte of a random text of two letters.
@@ -296,6 +296,7 @@ impl Rules {
         };
         let small = ProduceRules {
             decompressed_bytes_max: rules.decompressed_bytes_max.min(small_bytes),
+            setup_bytes_max: small_bytes,
             items_max: ITEMS_SMALL,
             ..rules
         };
@@ -345,10 +346,12 @@ fn stored(valid: &ValidatedBatch, records: Bytes, rules: &ProduceRules) -> Resul
         TimestampType::CreateTime => -1,
     };
     let checked_bytes = valid.plain_bytes.max(records.len() as u64).max(BATCH_WORK_BYTES);
+    // To convert the records, the broker decompresses them up to twice more.
+    let setup_bytes = valid.setup_bytes * if valid.recompress.is_some() { 3 } else { 1 };
     Ok(Checked {
         records: valid.store(records, rules)?.freeze(),
         log_append_time_ms,
-        work_bytes: checked_bytes.saturating_add(compression_work_bytes(&valid)),
+        work_bytes: (checked_bytes + setup_bytes).saturating_add(compression_work_bytes(&valid)),
     })
 }
 
@@ -388,6 +391,31 @@ mod tests {
         };
         assert!(check(50_000).unwrap().work_bytes > 50_000);
         assert!(matches!(check(COMPRESSED_SMALL_BYTES), Err(Unchecked::Large(_))));
+    }
+
+    #[test]
+    fn the_tables_of_compressed_blocks_count_as_work() {
+        let rules = Rules::of(&MetadataImage::default(), &BTreeMap::new(), 1, "t");
+        let batch = |value_bytes: usize, tables: usize| {
+            let mut builder =
+                BatchBuilder::new(BatchOptions { codec: Codec::Gzip, ..BatchOptions::default() });
+            builder.add(0, None, Some(&vec![7; value_bytes]), &[]).unwrap();
+            let mut batch = builder.finish().unwrap().to_vec();
+            // A second member, without content. Each block with tables is followed by a stored one, which ends with a whole byte.
+            let blocks = [4, 0xc0, 0x81, 0, 0, 0, 0, 0, 0x90, 0xff, 0x6b, 0, 0, 0, 0xff, 0xff];
+            let empty = ottla_wire::compression::compress(Codec::Gzip, None, b"").unwrap();
+            batch.extend([&empty[..10], &blocks.repeat(tables), &empty[10..]].concat());
+            let length = u32::try_from(batch.len() - 12).unwrap();
+            batch[8..12].copy_from_slice(&length.to_be_bytes());
+            set_max_timestamp(&mut batch, TimestampType::CreateTime, 0).unwrap();
+            Bytes::from(batch)
+        };
+        let request = ClientRequest { acks: 1, version: 9, verified: None, now_ms: 0, has_turn: false };
+        let quickly = |records| rules.check_quickly(records, &request, None);
+        assert!(quickly(batch(5, 20)).unwrap().work_bytes > 40_000, "a request can have many such batches");
+        assert!(matches!(quickly(batch(100_000, 4_000)), Err(Unchecked::Large(_))));
+        assert!(rules.check(batch(100_000, 4_000), 9, 0, None).is_ok());
+        assert!(matches!(quickly(batch(5, 4_000)), Err(Unchecked::Refused(_))));
     }
 
     /// `None`: the records need a turn, or a better one.

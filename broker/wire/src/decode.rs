@@ -81,6 +81,7 @@ pub type Decoded<T> = Result<T, DecodeError>;
 pub struct Decoder {
     bytes: Bytes,
     budget: usize,
+    charged_bytes: usize,
     array_elements_max: usize,
     items_max: usize,
     items: usize,
@@ -90,7 +91,14 @@ impl Decoder {
     /// A decoder of a whole frame.
     pub fn new(bytes: Bytes) -> Self {
         let budget = bytes.len().saturating_mul(MEMORY_PER_BYTE_MAX).saturating_add(MEMORY_FREE_BYTES);
-        Self { bytes, budget, array_elements_max: usize::MAX, items_max: usize::MAX, items: 0 }
+        Self {
+            bytes,
+            budget,
+            charged_bytes: 0,
+            array_elements_max: usize::MAX,
+            items_max: usize::MAX,
+            items: 0,
+        }
     }
 
     /// The same, of a request whose arrays may have so many elements together: each is work, and memory in the answer.
@@ -111,7 +119,13 @@ impl Decoder {
     /// Accounts for memory that is about to be used.
     pub fn charge(&mut self, bytes: usize) -> Decoded<()> {
         self.budget = self.budget.checked_sub(bytes).ok_or(DecodeError::TooMuchMemory)?;
+        self.charged_bytes += bytes;
         Ok(())
+    }
+
+    /// The memory of what has been decoded, without the frame.
+    pub fn charged_bytes(&self) -> usize {
+        self.charged_bytes
     }
 
     fn need(&self, count: usize) -> Decoded<()> {

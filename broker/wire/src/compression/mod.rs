@@ -3,12 +3,22 @@
 //! Compressed records are read as a stream ([`Reader`], [`Limited`]), so a small malicious batch cannot fill the memory. Ids and
 //! names are those of Kafka's `compression.type`. The formats are those that Java's libraries read and write: gzip members,
 //! Snappy in the framing of the Java library ([`xerial`]), standard LZ4 frames with independent blocks, and Zstandard frames.
+//!
+//! A stream can also take long without giving any output. The reader counts that work too, and limits it (`setup.rs`).
 
+mod gzip;
+mod lz4;
+mod setup;
+#[cfg(test)]
+mod setup_tests;
 pub mod xerial;
+mod zstandard;
 
-use std::io::{self, BufRead, Read, Write};
+use std::io::{self, Cursor, Read, Write};
 
 use bytes::Bytes;
+
+use self::setup::Setup;
 
 /// Largest window that a Zstandard frame may ask for, as a power of two: 128 MiB, which level 22 uses and Java's
 /// library accepts. The window is only touched as far as output really goes.
@@ -52,6 +62,12 @@ pub enum CompressionError {
         /// The limit, bytes.
         limit: u64,
     },
+    /// So many frames, blocks or tables for so little data that no ordinary encoder has written them.
+    #[error("the compressed data has too many blocks for its size")]
+    TooManyBlocks,
+    /// More setup than the caller allows; see [`Reader::setup_bytes`].
+    #[error("the compressed data has more blocks than the limit allows")]
+    SetupLimit,
     /// A block claims more plain bytes than is allowed or than its compressed bytes could hold.
     #[error(
         "a compressed block claims to contain {claimed} bytes, but at most {limit} are \
@@ -79,6 +95,10 @@ impl From<CompressionError> for io::Error {
     fn from(error: CompressionError) -> Self {
         Self::other(error)
     }
+}
+
+fn damaged(what: &str) -> io::Error {
+    CompressionError::Damaged(what.to_owned()).into()
 }
 
 /// A codec of record batches.
@@ -148,42 +168,72 @@ impl Codec {
 }
 
 /// Decompresses as a stream. Concatenated gzip members and Zstandard frames are read on, as Java does.
-pub struct Reader<'a, B: BufRead>(Kind<'a, B>);
+pub struct Reader<B: AsRef<[u8]>>(Kind<B>);
 
-enum Kind<'a, B: BufRead> {
-    Plain(B),
-    Gzip(Box<flate2::bufread::MultiGzDecoder<B>>),
-    Snappy(xerial::Reader<B>),
-    Lz4(Box<lz4_flex::frame::FrameDecoder<B>>),
-    Zstd(zstd::stream::read::Decoder<'a, B>),
+enum Kind<B: AsRef<[u8]>> {
+    Plain(Cursor<B>),
+    Gzip(Box<gzip::Reader<B>>),
+    /// Snappy has no tables, and a block cannot claim much more memory than its size.
+    Snappy(xerial::Reader<Cursor<B>>),
+    Lz4 {
+        reader: Box<lz4::Reader<B>>,
+        setup_bytes: u64,
+    },
+    Zstd(zstd::stream::read::Decoder<'static, zstandard::Blocks<B>>),
 }
 
-impl<B: BufRead> Reader<'_, B> {
+impl<B: AsRef<[u8]>> Reader<B> {
     /// A reader of `compressed`.
     pub fn new(codec: Codec, compressed: B) -> Result<Self, CompressionError> {
+        Self::with_setup_limit(codec, compressed, u64::MAX)
+    }
+
+    /// The same, but it ends with [`CompressionError::SetupLimit`] as soon as [`Self::setup_bytes`] exceeds `limit`.
+    pub fn with_setup_limit(codec: Codec, compressed: B, limit: u64) -> Result<Self, CompressionError> {
+        let mut setup = Setup::new(compressed.as_ref().len(), limit);
         Ok(Self(match codec {
-            Codec::None => Kind::Plain(compressed),
-            Codec::Gzip => Kind::Gzip(Box::new(flate2::bufread::MultiGzDecoder::new(compressed))),
-            Codec::Snappy => Kind::Snappy(xerial::Reader::new(compressed)),
-            Codec::Lz4 => Kind::Lz4(Box::new(lz4_flex::frame::FrameDecoder::new(compressed))),
+            Codec::None => Kind::Plain(Cursor::new(compressed)),
+            Codec::Gzip => Kind::Gzip(Box::new(gzip::Reader::new(compressed, setup))),
+            Codec::Snappy => Kind::Snappy(xerial::Reader::new(Cursor::new(compressed))),
+            Codec::Lz4 => match lz4::reader(compressed)? {
+                (_, setup_bytes) if setup_bytes > limit => return Err(CompressionError::SetupLimit),
+                (reader, setup_bytes) => Kind::Lz4 { reader: Box::new(reader), setup_bytes },
+            },
             Codec::Zstd => {
-                let mut decoder = zstd::stream::read::Decoder::with_buffer(compressed)
-                    .map_err(CompressionError::from_read)?;
+                setup.charge(zstandard::DECODER_BYTES)?;
+                let mut decoder =
+                    zstd::stream::read::Decoder::with_buffer(zstandard::Blocks::new(compressed, setup))
+                        .map_err(CompressionError::from_read)?;
                 decoder.window_log_max(ZSTD_WINDOW_LOG_MAX).map_err(CompressionError::from_read)?;
                 Kind::Zstd(decoder)
             }
         }))
     }
+
+    /// Estimated time that frames, blocks and tables have taken so far, as the number of uncompressed bytes that can be checked in
+    /// that time.
+    pub fn setup_bytes(&self) -> u64 {
+        match &self.0 {
+            Kind::Plain(_) | Kind::Snappy(_) => 0,
+            Kind::Gzip(reader) => reader.setup.bytes(),
+            Kind::Lz4 { setup_bytes, .. } => *setup_bytes,
+            Kind::Zstd(reader) => reader.get_ref().setup.bytes(),
+        }
+    }
 }
 
-impl<B: BufRead> Read for Reader<'_, B> {
+impl<B: AsRef<[u8]>> Read for Reader<B> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         match &mut self.0 {
             Kind::Plain(reader) => reader.read(buffer),
             Kind::Gzip(reader) => reader.read(buffer),
             Kind::Snappy(reader) => reader.read(buffer),
-            Kind::Lz4(reader) => reader.read(buffer),
-            Kind::Zstd(reader) => reader.read(buffer),
+            Kind::Lz4 { reader, .. } => reader.read(buffer),
+            Kind::Zstd(reader) => {
+                let read = reader.read(buffer)?;
+                reader.get_mut().setup.count_output(read);
+                Ok(read)
+            }
         }
     }
 }
@@ -199,6 +249,10 @@ impl<R: Read> Limited<R> {
     /// Limits `reader` to `limit` bytes.
     pub fn new(reader: R, limit: u64) -> Self {
         Self { reader, limit, passed: 0 }
+    }
+
+    pub(crate) fn reader(&self) -> &R {
+        &self.reader
     }
 }
 

@@ -12,7 +12,7 @@
 
 use std::io::{self, BufRead, Read, Write};
 
-use super::{CompressionError, SNAPPY_BLOCK_BYTES_MAX};
+use super::{CompressionError, SNAPPY_BLOCK_BYTES_MAX, damaged};
 
 const MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 /// The magic and both versions, as Java writes them.
@@ -139,10 +139,6 @@ impl<B: BufRead> Read for Reader<B> {
         self.at += take;
         Ok(take)
     }
-}
-
-fn damaged(what: &str) -> io::Error {
-    CompressionError::Damaged(what.to_owned()).into()
 }
 
 fn too_large(claimed: usize, limit: usize) -> io::Error {

@@ -3,10 +3,7 @@
 //! Uncompressed records are slices of the batch's memory. Compressed records are decompressed one at a time, up to a given total
 //! size.
 
-use std::io::Read;
-
 use bytes::Bytes;
-use bytes::buf::{Buf, Reader as BytesReader};
 
 use super::batch::{BatchError, BatchHeader, HEADER_BYTES, TimestampType};
 use super::source::{RecordError, SliceSource, Source, StreamSource};
@@ -175,10 +172,9 @@ impl Batch {
         let records = self.bytes.slice(HEADER_BYTES..);
         let input = match self.header.codec()? {
             Codec::None => Input::Plain { bytes: records, at: 0 },
-            codec => Input::Stream(StreamSource::new(Limited::new(
-                Box::new(Reader::new(codec, records.reader())?) as Box<BytesStream>,
-                limit,
-            ))),
+            codec => {
+                Input::Stream(StreamSource::new(Limited::new(Box::new(Reader::new(codec, records)?), limit)))
+            }
         };
         Ok(RecordIterator { header: self.header, input, left, done: false, headers_max: usize::MAX })
     }
@@ -190,11 +186,9 @@ impl Batch {
     }
 }
 
-type BytesStream = Reader<'static, BytesReader<Bytes>>;
-
 enum Input {
     Plain { bytes: Bytes, at: usize },
-    Stream(StreamSource<Limited<Box<BytesStream>>>),
+    Stream(StreamSource<Limited<Box<Reader<Bytes>>>>),
 }
 
 /// The records of a batch. Ends after the first error; bytes behind the last record are one.
@@ -400,6 +394,7 @@ pub(crate) fn stream(
     codec: Codec,
     records: &[u8],
     limit: u64,
-) -> Result<StreamSource<impl Read>, RecordError> {
-    Ok(StreamSource::new(Limited::new(Reader::new(codec, records)?, limit)))
+    setup_limit: u64,
+) -> Result<StreamSource<Limited<Reader<&[u8]>>>, RecordError> {
+    Ok(StreamSource::new(Limited::new(Reader::with_setup_limit(codec, records, setup_limit)?, limit)))
 }

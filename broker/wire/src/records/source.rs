@@ -167,6 +167,10 @@ impl<R: Read> StreamSource<R> {
         Self { reader, buffer: vec![0; STREAM_BUFFER_BYTES].into_boxed_slice(), at: 0, end: 0, base: 0 }
     }
 
+    pub(crate) fn reader(&self) -> &R {
+        &self.reader
+    }
+
     /// Fills the empty buffer; false at the end of the stream.
     fn fill(&mut self) -> Result<bool, RecordError> {
         self.base += self.end as u64;

@@ -62,6 +62,8 @@ pub struct ProduceRules {
     pub zstd_allowed: bool,
     /// Plain bytes to which a compressed batch may grow.
     pub decompressed_bytes_max: u64,
+    /// Most work that the blocks and tables of a compressed batch may take; see [`compression::Reader::setup_bytes`].
+    pub setup_bytes_max: u64,
     /// `max.decompressed.message.bytes`: of a single record in a compressed batch, by the length that it states.
     pub record_bytes_max: u64,
     /// Most records and most headers that a batch may have: looking at them takes time, however few bytes they are.
@@ -91,6 +93,7 @@ impl Default for ProduceRules {
             compression: TargetCompression::Producer,
             zstd_allowed: true,
             decompressed_bytes_max: DECOMPRESSED_BYTES_MAX,
+            setup_bytes_max: u64::MAX,
             record_bytes_max: DECOMPRESSED_BYTES_MAX,
             items_max: u64::MAX,
             expansion_max: EXPANSION_MAX,
@@ -157,7 +160,9 @@ impl From<RecordError> for Refusal {
     fn from(error: RecordError) -> Self {
         // The checksum was right, so sending again would not help: INVALID_RECORD, which clients do not retry.
         let reason = match error {
-            RecordError::Compression(CompressionError::OutputLimit { .. }) => RefusalReason::TooLarge,
+            RecordError::Compression(CompressionError::OutputLimit { .. } | CompressionError::SetupLimit) => {
+                RefusalReason::TooLarge
+            }
             _ => RefusalReason::InvalidRecord,
         };
         Self::new(reason, error.to_string())
@@ -179,6 +184,8 @@ pub struct ValidatedBatch {
     pub timestamps_change: bool,
     /// Bytes of the records after decompression.
     pub plain_bytes: u64,
+    /// The work of decompression that those do not show; see [`compression::Reader::setup_bytes`].
+    pub setup_bytes: u64,
     /// The codec to bring the records into, if another than they came in.
     pub recompress: Option<(Codec, Option<i32>)>,
 }
@@ -220,16 +227,17 @@ fn validate(records: &[u8], rules: &ProduceRules, look: impl Look) -> Result<Val
 
     let bytes = &records[HEADER_BYTES..];
     let mut walk = Walk::new(&header, rules, bytes.len());
-    let plain_bytes = match codec {
+    let (plain_bytes, setup_bytes) = match codec {
         // What came plain was not grown: max.message.bytes is its limit.
         Codec::None => {
             walk.records(&mut SliceSource::new(bytes), u64::MAX, look)?;
-            bytes.len() as u64
+            (bytes.len() as u64, 0)
         }
         codec => {
-            let mut plain = iterate::stream(codec, bytes, rules.plain_bytes_max(bytes.len()))?;
+            let mut plain =
+                iterate::stream(codec, bytes, rules.plain_bytes_max(bytes.len()), rules.setup_bytes_max)?;
             walk.records(&mut plain, rules.record_bytes_max, look)?;
-            plain.position()
+            (plain.position(), plain.reader().reader().setup_bytes())
         }
     };
     walk.refuse_records()?;
@@ -246,6 +254,7 @@ fn validate(records: &[u8], rules: &ProduceRules, look: impl Look) -> Result<Val
         timestamps_change: max_timestamp != header.max_timestamp
             || rules.timestamp_type != header.timestamp_type(),
         plain_bytes,
+        setup_bytes,
         recompress: match rules.compression {
             TargetCompression::Codec(target, level) if target != codec => Some((target, level)),
             _ => None,
