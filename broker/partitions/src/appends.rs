@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use ottla_coordinator::transaction::verification::VerificationGuard;
+use ottla_link::control_runtime::aside;
 use ottla_log::LogError;
 use ottla_metadata::config::SchemaValidation;
 use ottla_replica::{Input, Now};
@@ -23,6 +24,9 @@ use super::waiter::{Waiter, Wakes};
 
 /// A reply stops waiting for followers this long after the lease has expired.
 const LEASE_OVER_MS: u64 = 500;
+
+/// A new segment counts as so much work; see [`AppendedRecords::work_bytes`].
+const ROLL_WORK_BYTES: u64 = 4 << 20;
 
 /// How to append records.
 #[derive(Debug, Clone, Copy)]
@@ -218,6 +222,7 @@ impl Partition {
             admission: Admission::Client(request.verified),
         };
         let appended = self.append(records, mode)?;
+        let work_bytes = work_bytes.saturating_add(appended.work_bytes);
         Ok(AppendedRecords { log_append_time_ms, work_bytes, ..appended })
     }
 
@@ -306,7 +311,10 @@ impl Partition {
             return Err(ProduceRefusal::from(ErrorCode::KafkaStorageError));
         };
         let bytes = records.len();
-        let info = match log.append_as_leader(records, leader_epoch, mode.now_ms) {
+        let rolls = log.would_roll(records);
+        let mut append = || log.append_as_leader(records, leader_epoch, mode.now_ms);
+        let appended = if rolls { aside(append) } else { append() };
+        let info = match appended {
             Ok(info) => info,
             Err(error) => return Err(self.refuse_append(state, error, wakes)),
         };
@@ -335,7 +343,7 @@ impl Partition {
             log_start_offset,
             leader_epoch,
             written_bytes: if info.is_duplicate { 0 } else { bytes },
-            work_bytes: 0,
+            work_bytes: if rolls { ROLL_WORK_BYTES } else { 0 },
             is_flush_due: !info.is_duplicate && self.is_flush_due(state),
         })
     }

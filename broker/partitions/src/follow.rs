@@ -35,6 +35,9 @@ pub enum FollowError {
     /// The records are not well formed, or do not continue the log, or there is no room: try again later.
     #[error("cannot append the leader's records: {0}")]
     Refused(String),
+    /// With `flush.messages=1`, the leader must not hear of records that are not on disk: try again later.
+    #[error("the disk has no room to sync the log")]
+    NotSynced,
 }
 
 /// How far another log of the partition, which continues this one, shares its history. Followers and the copies for a move use the same
@@ -87,6 +90,15 @@ impl Partition {
             return Err(FollowError::Outdated(leader_epoch));
         }
         state.log.as_deref().ok_or(FollowError::Offline)
+    }
+
+    /// Whether [`Self::append_as_follower`] would change more than the page cache, and could wait for the disk.
+    pub(crate) fn needs_disk_to_follow(&self, records: &[u8], leader_log_start: i64) -> bool {
+        let state = self.lock();
+        state.log.as_deref().is_some_and(|log| {
+            let moves_start = log_start(log, state.tier.as_deref()) < leader_log_start;
+            log.would_roll(records) || (moves_start && leader_log_start <= log.end_offset())
+        })
     }
 
     /// Appends what the leader sent and adopts its high watermark and log start. Gives the next position.

@@ -12,7 +12,7 @@ use ottla_log::LogError;
 use ottla_replica::IsrMember;
 use parking_lot::Mutex;
 use rustix::fs::Access;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 use uuid::Uuid;
 
 use ottla_link::{Counter, Grant, Times};
@@ -150,6 +150,9 @@ const ENOUGH_PART: i64 = 2;
 /// The system may refuse to write although it reports space, for example because of a quota: try again after this long.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(10);
 
+/// So many files of a directory are synced side by side, by its group commit or by followers.
+pub(crate) const SYNC_THREADS_MAX: usize = 8;
+
 /// One of `log.dirs`.
 #[derive(Debug)]
 pub struct LogDir {
@@ -168,6 +171,8 @@ pub struct LogDir {
     pub partitions: AtomicUsize,
     /// To its group commit: partitions with `flush.messages=1` that have bytes to sync.
     pub sync_queue: WorkQueue<()>,
+    /// Followers that wait for this disk take turns, so that they need only a few threads.
+    pub(crate) follower_turns: Semaphore,
     /// What the checkpoints may still say of replicas that are gone.
     pub stale_names: Mutex<StaleNames>,
     /// Its checkpoint files.
@@ -190,6 +195,7 @@ impl LogDir {
             is_cordoned: AtomicBool::new(false),
             partitions: AtomicUsize::new(0),
             sync_queue: WorkQueue::default(),
+            follower_turns: Semaphore::new(SYNC_THREADS_MAX),
             stale_names: Mutex::default(),
             checkpoints,
         })

@@ -45,9 +45,10 @@ pub(crate) struct Progress {
     log_start: i64,
     last_caught_up_ms: u64,
     last_fetch_ms: u64,
-    /// End of the leader's log at the last fetch. If the next fetch reaches it, the follower had caught up at that
-    /// time.
+    /// End of the leader's log at the first fetch of the current offset. If a later fetch reaches it, the follower had caught up at
+    /// that time, which is `first_fetch_ms`.
     leader_end_at_fetch: i64,
+    first_fetch_ms: u64,
     eligible: bool,
     /// Do not propose it before this time.
     propose_after_ms: u64,
@@ -121,6 +122,7 @@ impl Leader {
                 log_start: -1,
                 last_caught_up_ms,
                 last_fetch_ms: 0,
+                first_fetch_ms: 0,
                 leader_end_at_fetch: -1,
                 eligible: false,
                 propose_after_ms: 0,
@@ -184,13 +186,16 @@ impl Leader {
         if offset >= leader_end {
             follower.last_caught_up_ms = follower.last_caught_up_ms.max(now_ms);
         } else if follower.leader_end_at_fetch >= 0 && offset >= follower.leader_end_at_fetch {
-            follower.last_caught_up_ms = follower.last_caught_up_ms.max(follower.last_fetch_ms);
+            follower.last_caught_up_ms = follower.last_caught_up_ms.max(follower.first_fetch_ms);
+        }
+        // A request that was sent ahead repeats the offset. The follower goes on with the answer to the first one, which has less.
+        if offset != follower.log_end || offset >= follower.leader_end_at_fetch {
+            (follower.leader_end_at_fetch, follower.first_fetch_ms) = (leader_end, now_ms);
         }
         follower.broker_epoch = broker_epoch;
         follower.log_end = offset;
         follower.log_start = log_start;
         follower.last_fetch_ms = now_ms;
-        follower.leader_end_at_fetch = leader_end;
         follower.eligible = eligible;
         true
     }

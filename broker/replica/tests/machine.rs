@@ -281,6 +281,22 @@ fn a_lagging_follower_leaves_only_when_the_controller_says_so() {
     );
 }
 
+#[test]
+fn a_follower_that_keeps_up_stays_although_each_fetch_is_repeated() {
+    let mut machine = leader(&[1, 2]);
+    step(&mut machine, at(2), Input::Appended { log_end: 110 });
+    let mut offset = 100;
+    for round in 1..50 {
+        let (now, end) = (at(round * 100), 90 + 20 * i64::try_from(round).unwrap());
+        step(&mut machine, now, fetched(2, offset));
+        step(&mut machine, now, Input::Appended { log_end: end + 10 });
+        step(&mut machine, now, fetched(2, offset));
+        step(&mut machine, now, Input::Appended { log_end: end + 20 });
+        assert_eq!(step(&mut machine, now, Input::Tick), [], "round {round}");
+        offset = end;
+    }
+}
+
 /// Somebody raised the minimum before the controller accepted the smaller ISR, and its answer overtakes the image with both.
 #[test]
 fn an_answer_that_overtakes_the_image_commits_nothing() {

@@ -4,8 +4,10 @@
 //! The leader holds a fetch until a partition has new records. If something changes here in the meantime (a new
 //! partition, or one whose pause is over), the follower sends the next request of the session early, and the leader
 //! then answers the waiting one.
+//!
+//! The task only writes to the page cache. A partition that needs more leaves the session until `disk_work.rs` has done it.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +22,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::disk_work::{DiskWork, Done};
 use super::peer::{Peer, PeerError};
 use super::session::{FollowerSession, SessionRequest};
 use crate::follow::{FetchPosition, FollowError};
@@ -34,6 +37,10 @@ pub(super) const FETCH_VERSION: i16 = 17;
 /// First pause after a leader refused a partition; it doubles up to `replica.fetch.backoff.ms`. It is short because
 /// the leader's metadata is usually only a few milliseconds late.
 const PAUSE_MS_MIN: u64 = 10;
+
+/// The next fetch waits so long for the disk. That is enough for a fast one, and saves the requests that take a partition out of the session
+/// and put it back.
+const DISK_PATIENCE: Duration = Duration::from_millis(2);
 
 /// How often a throttled fetcher checks whether it may continue.
 const THROTTLE_CHECK_MS: u64 = 1_000;
@@ -92,7 +99,8 @@ impl Running {
             inbox: Arc::clone(&inbox),
             followed: HashMap::new(),
             session: FollowerSession::default(),
-            unsynced: Vec::new(),
+            paused: HashSet::new(),
+            disk_work: DiskWork::default(),
             behind_store: Vec::new(),
             failures: 0,
         };
@@ -116,6 +124,10 @@ struct Followed {
     pause_ms: u64,
     /// The throttle causes the pause.
     is_throttled: bool,
+    /// The last records have counted against the throttle, which applies if the log still ends before this offset.
+    throttled_below: Option<i64>,
+    /// The partition's work for the disk was started in this leader epoch, and not for an earlier entry.
+    owns_disk_work: bool,
 }
 
 struct Fetcher {
@@ -124,8 +136,9 @@ struct Fetcher {
     inbox: Arc<WorkQueue<Option<i32>>>,
     followed: HashMap<PartitionId, Followed>,
     session: FollowerSession,
-    /// To be brought to the disk before they are fetched.
-    unsynced: Vec<PartitionId>,
+    /// Contains all partitions that have a `paused_until`.
+    paused: HashSet<PartitionId>,
+    disk_work: DiskWork,
     /// Their next records are only in tiered storage, so they have to start again.
     behind_store: Vec<PartitionId>,
     /// Failures of the connection in a row.
@@ -182,19 +195,22 @@ impl Fetcher {
         while !(self.followed.is_empty() && peer.unanswered_count() == 0) {
             let changes = self.inbox.take_now();
             self.change(changes);
-            let next_pause_end = self.end_pauses();
-            if !self.unsynced.is_empty() {
-                self.sync_rest().await;
-                // Whatever could not be synced is paused.
+            while let Some(done) = self.disk_work.next_now() {
+                self.disk_work_done(done);
+            }
+            if self.disk_work.is_full() {
+                let done = self.disk_work.next().await;
+                self.disk_work_done(done);
                 continue;
             }
+            let next_pause_end = self.end_pauses();
             if self.may_send(&peer) {
                 let request = self.request();
                 peer.send(&request, FETCH_VERSION).await?;
                 continue;
             }
             if peer.unanswered_count() == 0 {
-                // All partitions are paused.
+                // All partitions are paused, or wait for the disk.
                 self.wait_for_changes(next_pause_end).await;
                 continue;
             }
@@ -213,6 +229,7 @@ impl Fetcher {
                     }
                 }
                 changes = self.inbox.take(), if has_room => self.change(changes),
+                done = self.disk_work.next(), if has_room => self.disk_work_done(done),
                 () = sleep_until(next_pause_end), if has_room => {}
             }
         }
@@ -234,14 +251,19 @@ impl Fetcher {
     /// The next fetch, or an early one because the leader must learn about changes.
     fn may_send(&self, peer: &Peer) -> bool {
         match peer.unanswered_count() {
-            0 => !self.session.is_empty() || self.session.is_established() && self.session.has_changes(),
-            count => count < IN_FLIGHT_MAX && self.session.is_established() && self.session.has_changes(),
+            0 if !self.session.is_empty() => true,
+            // If partitions only wait for the disk, the leader does not have to forget them.
+            0 => self.disk_work.is_empty() && self.session.is_established() && self.session.has_changes(),
+            count => {
+                count < IN_FLIGHT_MAX && self.session.is_established() && self.session.has_urgent_changes()
+            }
         }
     }
 
     async fn wait_for_changes(&mut self, until: Option<Instant>) {
         tokio::select! {
             changes = self.inbox.take() => self.change(changes),
+            done = self.disk_work.next() => self.disk_work_done(done),
             () = sleep_until(until) => {}
         }
     }
@@ -260,6 +282,8 @@ impl Fetcher {
                 paused_until: None,
                 pause_ms: PAUSE_MS_MIN,
                 is_throttled: false,
+                throttled_below: None,
+                owns_disk_work: false,
             };
             self.followed.insert(id, followed);
             self.go_on(id);
@@ -272,53 +296,76 @@ impl Fetcher {
         let throttled_until = throttled_until(&self.manager, now);
         let mut ended = Vec::new();
         let mut next: Option<Instant> = None;
-        for (id, followed) in &mut self.followed {
-            match followed.paused_until {
-                Some(until) if until <= now && throttled_until.is_some() && followed.is_throttled => {
-                    followed.paused_until = throttled_until;
-                    next = [next, throttled_until].into_iter().flatten().min();
-                }
-                Some(until) if until <= now => {
-                    followed.is_throttled = false;
-                    followed.paused_until = None;
-                    ended.push(*id);
-                }
-                Some(until) => next = Some(next.map_or(until, |other| other.min(until))),
-                None => {}
+        self.paused.retain(|id| {
+            let Some(followed) = self.followed.get_mut(id) else { return false };
+            if followed.paused_until.is_some_and(|until| until <= now) {
+                followed.paused_until = throttled_until.filter(|_| followed.is_throttled);
+                followed.is_throttled = followed.paused_until.is_some();
+                ended.extend(followed.paused_until.is_none().then_some(*id));
             }
-        }
+            next = [next, followed.paused_until].into_iter().flatten().min();
+            followed.paused_until.is_some()
+        });
         for id in ended {
             self.go_on(id);
         }
         next
     }
 
-    /// Fetches a partition from where its log ends. With `flush.messages=1` a fetch says that all before it is on disk: what a crash
-    /// or a full disk has left unsynced comes first.
+    /// Fetches a partition from where its log ends, unless it still waits for the disk.
     fn go_on(&mut self, id: PartitionId) {
-        let Some(followed) = self.followed.get(&id) else { return };
-        if followed.partition.must_sync() {
-            self.unsynced.push(id);
-            return;
-        }
+        let Some(followed) = self.followed.get(&id).filter(|_| !self.disk_work.has(id)) else { return };
         let position = followed.partition.fetch_position(followed.leader_epoch);
         self.went_on(id, position);
     }
 
-    async fn sync_rest(&mut self) {
-        let unsynced = std::mem::take(&mut self.unsynced);
-        let found = unsynced.into_iter().filter_map(|id| {
-            let followed = self.followed.get(&id)?;
-            Some((id, Arc::clone(&followed.partition), followed.leader_epoch))
-        });
-        let found = found.collect();
-        self.sync(found).await;
+    /// Takes a partition out of the session until a change that waits for the disk is done.
+    fn on_disk(
+        &mut self,
+        id: PartitionId,
+        held_bytes: usize,
+        change: impl FnOnce(&Partition) -> Result<(), FollowError> + Send + 'static,
+    ) {
+        let Some(followed) = self.followed.get_mut(&id) else { return };
+        followed.owns_disk_work = true;
+        self.session.drop(id);
+        self.disk_work.start(Arc::clone(&followed.partition), held_bytes, change);
+    }
+
+    fn disk_work_done(&mut self, (id, result): Done) {
+        let Some(followed) = self.followed.get_mut(&id) else { return };
+        match (std::mem::take(&mut followed.owns_disk_work), result) {
+            (true, Err(error)) => self.went_on(id, Err(error)),
+            (true, Ok(())) => {
+                followed.pause_ms = PAUSE_MS_MIN;
+                self.go_on(id);
+            }
+            (false, _) => self.go_on(id),
+        }
+    }
+
+    /// Asks for the records from a position on. With `flush.messages=1`, that tells the leader that all before it is on disk.
+    fn want(&mut self, id: PartitionId, position: FetchPosition) {
+        let Some(followed) = self.followed.get_mut(&id) else { return };
+        if followed.partition.must_sync() {
+            return self.on_disk(id, 0, |_| Ok(()));
+        }
+        // In-sync replicas are not throttled (KIP-73).
+        if followed.throttled_below.take().is_some_and(|high_watermark| position.offset < high_watermark)
+            && let Some(until) = throttled_until(&self.manager, Instant::now())
+        {
+            (followed.is_throttled, followed.paused_until) = (true, Some(until));
+            self.paused.insert(id);
+            return self.session.drop(id);
+        }
+        self.session.want(id, position);
     }
 
     /// Takes a partition's new position, or what became of it.
     fn went_on(&mut self, id: PartitionId, position: Result<FetchPosition, FollowError>) {
         match position {
-            Ok(position) => self.session.want(id, position),
+            Ok(position) => self.want(id, position),
+            Err(FollowError::NotSynced) => self.pause(id),
             Err(FollowError::Outdated(_) | FollowError::Offline) => {
                 self.followed.remove(&id);
                 self.session.drop(id);
@@ -343,8 +390,10 @@ impl Fetcher {
         self.session.drop(id);
         let backoff = self.manager.shared().options.replica_fetch_backoff_ms;
         if let Some(followed) = self.followed.get_mut(&id) {
+            followed.throttled_below = None;
             followed.paused_until = Some(Instant::now() + Duration::from_millis(followed.pause_ms));
             followed.pause_ms = (followed.pause_ms * 2).min(backoff.max(PAUSE_MS_MIN));
+            self.paused.insert(id);
         }
     }
 
@@ -398,23 +447,23 @@ impl Fetcher {
             return Err(error);
         }
         self.session.answered(response.session_id);
-        let mut to_sync = Vec::new();
+        let waiting_before = self.disk_work.len();
         for topic in response.responses {
             for answer in topic.partitions {
                 let id = PartitionId { topic_id: topic.topic_id, index: answer.partition_index };
                 self.answered_partition(id, answer);
-                if let Some(followed) = self.followed.get(&id)
-                    && followed.partition.must_sync()
-                {
-                    to_sync.push((id, Arc::clone(&followed.partition), followed.leader_epoch));
-                }
             }
-        }
-        if !to_sync.is_empty() {
-            self.sync(to_sync).await;
         }
         if !self.behind_store.is_empty() {
             self.start_behind_store().await;
+        }
+        if self.disk_work.len() > waiting_before {
+            let deadline = Instant::now() + DISK_PATIENCE;
+            while !self.disk_work.is_empty()
+                && let Ok(done) = tokio::time::timeout_at(deadline, self.disk_work.next()).await
+            {
+                self.disk_work_done(done);
+            }
         }
         self.session.end_answer();
         Ok(())
@@ -444,82 +493,28 @@ impl Fetcher {
         }
     }
 
-    /// With `flush.messages=1`, flush to disk before the next fetch, because that tells the leader what this broker
-    /// has.
-    async fn sync(&mut self, partitions: Vec<(PartitionId, Arc<Partition>, i32)>) {
-        let synced = tokio::task::spawn_blocking(move || {
-            partitions
-                .into_iter()
-                .map(|(id, partition, leader_epoch)| {
-                    let has_room = partition.sync();
-                    (id, has_room.then(|| partition.fetch_position(leader_epoch)))
-                })
-                .collect::<Vec<_>>()
-        })
-        .await;
-        for (id, position) in synced.unwrap_or_default() {
-            match position {
-                Some(position) => self.went_on(id, position),
-                // The disk is full: do not report records that are not on it.
-                None => self.pause(id),
-            }
-        }
-    }
-
     /// Applies the answer for one partition.
     fn answered_partition(&mut self, id: PartitionId, answer: fetch_response::Partition) {
         if !self.session.is_answered(id) {
             return;
         }
-        let Some(followed) = self.followed.get_mut(&id) else { return };
-        let epoch = followed.leader_epoch;
-        let position = match ErrorCode::from_code(answer.error_code) {
+        let Some(epoch) = self.followed.get(&id).map(|followed| followed.leader_epoch) else { return };
+        match ErrorCode::from_code(answer.error_code) {
             ErrorCode::None if answer.diverging_epoch.end_offset >= 0 => {
                 let diverging = EpochEnd {
                     epoch: answer.diverging_epoch.epoch,
                     end_offset: answer.diverging_epoch.end_offset,
                 };
-                followed.partition.truncate_to_leader(epoch, diverging)
+                self.on_disk(id, 0, move |partition| {
+                    partition.truncate_to_leader(epoch, diverging).map(drop)
+                });
             }
-            ErrorCode::None => {
-                let records = match answer.records {
-                    Some(Records::Bytes(records)) => records,
-                    _ => Bytes::new(),
-                };
-                let is_counted =
-                    !records.is_empty() && followed.partition.rules().is_throttled_as_follower(id.index);
-                if is_counted {
-                    let shared = self.manager.shared();
-                    let now_ms = shared.grant.clock().monotonic_ms();
-                    shared.throttles.follower.count(now_ms, records.len() as u64);
-                }
-                let position = followed.partition.append_as_follower(
-                    epoch,
-                    &records,
-                    answer.high_watermark,
-                    answer.log_start_offset,
-                );
-                if position.is_ok() {
-                    followed.pause_ms = PAUSE_MS_MIN;
-                }
-                // In-sync replicas are not throttled (KIP-73).
-                let is_behind =
-                    position.as_ref().is_ok_and(|position| position.offset < answer.high_watermark);
-                if is_counted
-                    && is_behind
-                    && let Some(until) = throttled_until(&self.manager, Instant::now())
-                {
-                    followed.is_throttled = true;
-                    followed.paused_until = Some(until);
-                    self.session.drop(id);
-                    return;
-                }
-                position
-            }
+            ErrorCode::None => self.append(id, answer),
             ErrorCode::OffsetOutOfRange => {
-                followed.partition.start_over(epoch, answer.log_start_offset.max(0))
+                let leader_start = answer.log_start_offset.max(0);
+                self.on_disk(id, 0, move |partition| partition.start_over(epoch, leader_start).map(drop));
             }
-            ErrorCode::OffsetMovedToTieredStorage => return self.behind_store.push(id),
+            ErrorCode::OffsetMovedToTieredStorage => self.behind_store.push(id),
             error => {
                 tracing::debug!(
                     ?id,
@@ -528,9 +523,35 @@ impl Fetcher {
                     "the leader refused a fetch"
                 );
                 self.pause(id);
-                return;
             }
+        }
+    }
+
+    fn append(&mut self, id: PartitionId, answer: fetch_response::Partition) {
+        let Some(followed) = self.followed.get_mut(&id) else { return };
+        let fetch_response::Partition { high_watermark, log_start_offset, .. } = answer;
+        let epoch = followed.leader_epoch;
+        let records = match answer.records {
+            Some(Records::Bytes(records)) => records,
+            _ => Bytes::new(),
         };
+        if !records.is_empty() && followed.partition.rules().is_throttled_as_follower(id.index) {
+            let shared = self.manager.shared();
+            shared.throttles.follower.count(shared.grant.clock().monotonic_ms(), records.len() as u64);
+            followed.throttled_below = Some(high_watermark);
+        }
+        if followed.partition.needs_disk_to_follow(&records, log_start_offset) {
+            // A copy, because a slice would keep the whole response in memory.
+            let records = Bytes::copy_from_slice(&records);
+            return self.on_disk(id, records.len(), move |partition| {
+                partition.append_as_follower(epoch, &records, high_watermark, log_start_offset).map(drop)
+            });
+        }
+        let position =
+            followed.partition.append_as_follower(epoch, &records, high_watermark, log_start_offset);
+        if position.is_ok() {
+            followed.pause_ms = PAUSE_MS_MIN;
+        }
         self.went_on(id, position);
     }
 }

@@ -6,12 +6,14 @@
 //! | [`peer`] | a Kafka client connection to another broker |
 //! | [`fetcher`] | one task for each broker: one connection and one fetch session for all partitions that it leads |
 //! | `session` | the follower's side of the fetch session: what to request next, and what to drop |
+//! | `disk_work` | a follower's syncs, new segments and truncations, which the fetcher does not wait for |
 //! | [`directory_updates`] | tells the controller about log directories |
 //! | [`isr_updates`] | sends ISR proposals to the controller in batches |
 //! | `predecessors` | asks earlier leaders whether they know the current one |
 
 pub mod answer_memory;
 pub mod directory_updates;
+mod disk_work;
 pub mod fetcher;
 pub mod isr_updates;
 pub mod log_reports;

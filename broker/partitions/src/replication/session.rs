@@ -64,9 +64,24 @@ impl FollowerSession {
         self.wanted.is_empty()
     }
 
-    /// Whether the leader is to be told something before it answers.
+    /// Whether the next request has anything to say.
     pub(crate) fn has_changes(&self) -> bool {
         self.changed.iter().any(|id| self.known.get(id).map(|(position, _)| position) != self.wanted.get(id))
+    }
+
+    /// Whether the leader is to be told something before it answers, because it could be waiting although there are records.
+    ///
+    /// A partition that has only moved on is not a reason: the leader answers at once for the old offset. And each request that is sent
+    /// ahead gets the last records again, so a follower that always sent ahead would fetch everything twice.
+    pub(crate) fn has_urgent_changes(&self) -> bool {
+        self.changed.iter().any(|id| match (self.known.get(id), self.wanted.get(id)) {
+            (_, None) => false,
+            (None, Some(_)) => true,
+            (Some((known, _)), Some(wanted)) => {
+                known != wanted
+                    && (known.leader_epoch != wanted.leader_epoch || known.offset >= wanted.offset)
+            }
+        })
     }
 
     /// The connection or the session has ended: the next request starts a new one.
@@ -149,6 +164,24 @@ mod tests {
             session.next_request(),
             SessionRequest { session_id: 77, session_epoch: 2, ..Default::default() }
         );
+    }
+
+    #[test]
+    fn only_what_a_waiting_leader_would_miss_is_sent_ahead() {
+        let is_urgent = |change: fn(&mut FollowerSession)| {
+            let mut session = FollowerSession::default();
+            session.want(id(0), at(5));
+            session.next_request();
+            session.answered(77);
+            change(&mut session);
+            assert!(session.has_changes());
+            session.has_urgent_changes()
+        };
+        assert!(!is_urgent(|session| session.want(id(0), at(9))));
+        assert!(!is_urgent(|session| session.drop(id(0))));
+        assert!(is_urgent(|session| session.want(id(1), at(0))));
+        assert!(is_urgent(|session| session.want(id(0), at(3))));
+        assert!(is_urgent(|session| session.want(id(0), FetchPosition { leader_epoch: 4, ..at(9) })));
     }
 
     #[test]

@@ -20,6 +20,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use crate::shared::SYNC_THREADS_MAX;
 use crate::{
     AckState, FetchRequest as Fetch, FetchSessions, FetchingReplica, Isolation, Partition, PartitionId,
     ReplicaManager, ReplicaOptions, Waiter,
@@ -37,13 +38,23 @@ impl Broker {
     }
 
     fn with(id: i32, change: impl FnOnce(&mut ReplicaOptions)) -> Self {
+        Self::with_properties(id, &[], change)
+    }
+
+    fn with_properties(
+        id: i32,
+        properties: &[(&str, &str)],
+        change: impl FnOnce(&mut ReplicaOptions),
+    ) -> Self {
+        let properties: BTreeMap<_, _> =
+            properties.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         let dir = tempfile::tempdir().unwrap();
         let grant = Arc::new(Grant::new());
         grant.renew_lease(u64::MAX);
         grant.set_broker_epoch(i64::from(id) * 10);
         let mut options = ReplicaOptions::new(id, vec![dir.path().to_owned()]);
         change(&mut options);
-        let manager = ReplicaManager::open(options, Arc::new(BTreeMap::new()), grant).unwrap();
+        let manager = ReplicaManager::open(options, Arc::new(properties), grant).unwrap();
         Self { manager, sessions: Arc::new(FetchSessions::new(100)), _dir: dir }
     }
 
@@ -208,6 +219,58 @@ async fn an_acks_all_append_is_acknowledged_when_the_follower_has_it() {
     }
     // The watermark of the last append reaches the follower with the end of its waiting fetch.
     eventually("the follower's watermark", || two.partition(0).high_watermark() == 20).await;
+    stop.cancel();
+}
+
+/// Otherwise a user with thousands of such partitions could stall everybody else's writes.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_that_waits_for_its_disk_goes_on_with_other_partitions() {
+    let dated = |timestamp| {
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.add(timestamp, None, Some(b"value"), &[]).unwrap();
+        builder.finish().unwrap()
+    };
+    let follower = Broker::with_properties(2, &[("log.roll.ms", "1000")], |_| ());
+    let (one, two, port, stop) = pair_with(2, follower).await;
+    let now_ms = Clock::wall_ms();
+    let append =
+        |index, timestamp| one.partition(index).append_as_leader(dated(timestamp), -1, now_ms).unwrap();
+    let log_dir = two.partition(0).log_dir();
+    let disk = log_dir.follower_turns.acquire_many(SYNC_THREADS_MAX.try_into().unwrap()).await.unwrap();
+    let first = append(0, now_ms - 5_000);
+    eventually("the first record", || one.partition(0).ack_result(&first) == AckState::Done).await;
+    let rolling = append(0, now_ms);
+    for _ in 0..3 {
+        let other = append(1, now_ms);
+        eventually("the other partition", || one.partition(1).ack_result(&other) == AckState::Done).await;
+    }
+    assert_eq!(one.partition(0).ack_result(&rolling), AckState::Pending);
+    // The work is of the old epoch and fails. That must not end the replication in the new one.
+    let later = image(port, 2, 1, (1, 1), &[1, 2]);
+    one.manager.apply_image(&later, None);
+    two.manager.apply_image(&later, None);
+    let other = append(1, now_ms);
+    eventually("the new epoch", || one.partition(1).ack_result(&other) == AckState::Done).await;
+    assert_eq!(two.partition(0).view().log_end_offset, 1);
+    drop(disk);
+    eventually("the new segment", || one.partition(0).high_watermark() == 2).await;
+    stop.cancel();
+}
+
+/// I25.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_that_flushes_every_record_reports_only_what_is_on_its_disk() {
+    let follower = Broker::with_properties(2, &[("log.flush.interval.messages", "1")], |_| ());
+    let (one, two, _, stop) = pair_with(1, follower).await;
+    let log_dir = two.partition(0).log_dir();
+    let disk = log_dir.follower_turns.acquire_many(SYNC_THREADS_MAX.try_into().unwrap()).await.unwrap();
+    let appended = one.partition(0).append_as_leader(batch("value"), -1, Clock::wall_ms()).unwrap();
+    eventually("the append", || two.partition(0).view().log_end_offset == 1).await;
+    tokio::time::sleep(Duration::from_millis(50)).await;
+    assert_eq!(one.partition(0).ack_result(&appended), AckState::Pending);
+    drop(disk);
+    eventually("the sync", || one.partition(0).ack_result(&appended) == AckState::Done).await;
+    assert!(!two.partition(0).must_sync());
     stop.cancel();
 }
 
