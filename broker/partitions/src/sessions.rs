@@ -32,6 +32,11 @@ const ID_ATTEMPTS_MAX: usize = 8;
 /// Partitions with errors in the session of a consumer.
 pub(crate) const FAILING_PARTITIONS_MAX: usize = 1_000;
 
+/// A look at the partitions holds up a worker. After so long it reads no more, and the others are first in the next answer.
+const PASS_MAX: Duration = Duration::from_millis(50);
+/// Most fetches have fewer partitions with news, and never read the clock.
+const LOOKS_PER_CLOCK_READ: usize = 256;
+
 type Permit = dyn Fn(&TopicKey) -> Result<(), ErrorCode> + Send + Sync;
 
 /// Which topics may be read, or why not: asked before each look at a partition, also of those that a session knows already.
@@ -357,8 +362,15 @@ fn look(
     let mut pass = Pass { found: Vec::new(), bytes: 0, is_urgent: false };
     let mut without_room = Vec::new();
     let mut files_left = request.reader.files_left();
-    for _ in 0..inner.session.active_count() {
+    let mut began = None;
+    for count in 1..=inner.session.active_count() {
         let Some(slot) = inner.session.take_active() else { break };
+        if count % LOOKS_PER_CLOCK_READ == 0
+            && began.get_or_insert_with(Instant::now).elapsed() > PASS_MAX
+            && pass.bytes > 0
+        {
+            files_left = 0;
+        }
         let is_out_of_files = files_left == 0;
         if is_out_of_files || (pass.bytes >= request.bytes_max && pass.bytes > 0) {
             without_room.push(slot);
@@ -369,7 +381,9 @@ fn look(
         let bytes_so_far = if is_out_of_files { usize::MAX } else { pass.bytes };
         let result = look_at(manager, request, shell, &mut inner, slot, bytes_so_far);
         files_left = files_left.saturating_sub(usize::from(result.slice.is_some()));
-        if result.is_throttled {
+        // No append may ever come that would mark the partition again. Only the first records of an answer may be of any size.
+        let has_not_fit = result.has_records && result.slice.is_none() && bytes_so_far > 0;
+        if result.is_throttled || has_not_fit {
             without_room.push(slot);
         }
         let said = summary(&result);

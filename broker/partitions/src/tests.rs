@@ -387,6 +387,27 @@ async fn an_answer_has_room_for_all_in_turn() {
     );
 }
 
+/// Its reader has not moved, so it does not ask again. A follower would never get the records, and leave the ISR.
+#[tokio::test]
+async fn a_session_remembers_a_partition_whose_batch_did_not_fit() {
+    for replica in [None, Some(FetchingReplica { broker_id: 2, broker_epoch: 20 })] {
+        let node = node(&[1]);
+        let fetch = |session, asked: &[_]| {
+            let request = FetchRequest { bytes_max: batch().len() + 1, replica, ..request(session, asked) };
+            node.sessions.fetch(&node.manager, request)
+        };
+        node.produce(0);
+        node.produce(1);
+        let first = fetch((0, 0), &[(0, 0), (1, 0)]).await;
+        assert_eq!(indexes(&first), [(0, true), (1, false)]);
+        node.produce(0);
+        let second = fetch((first.session_id, 1), &[(0, 1)]).await;
+        assert_eq!(indexes(&second)[0], (1, true), "it is first now");
+        let third = fetch((first.session_id, 2), &[(1, 1)]).await;
+        assert_eq!(indexes(&third)[0], (0, true));
+    }
+}
+
 #[tokio::test]
 async fn a_session_that_would_repeat_very_many_errors_ends() {
     let node = node(&[1]);
