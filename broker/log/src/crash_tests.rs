@@ -158,3 +158,23 @@ fn the_first_flush_of_a_new_log_syncs_its_name_and_topic_id() {
         assert!(made.iter().any(syncs), "{} is not synced", path.display());
     }
 }
+
+/// A topic can have thousands of replicas in one log directory, and metadata waits while they are renamed.
+#[test]
+fn renaming_replicas_leaves_the_sync_to_the_caller() {
+    let root = temporary();
+    let path = |index: i32| root.path().join(format!("t-{index}"));
+    let [log, ..] = [0, 1, 2].map(|index| {
+        crate::Log::create(&path(index), uuid::Uuid::nil(), crate::LogConfig::default(), 0).unwrap()
+    });
+    watch(Watcher::default());
+    log.rename_for_deletion().unwrap();
+    crate::directory::rename_for_deletion(&path(1), "t", 1).unwrap();
+    crate::directory::set_aside(&path(2), "t", 2).unwrap();
+    crate::directory::sync_names(root.path()).unwrap();
+    let made = unwatch().made;
+    assert!(
+        matches!(made[..], [Made::Rename(..), Made::Rename(..), Made::Rename(..), Made::SyncDirectory(_)]),
+        "{made:?}"
+    );
+}

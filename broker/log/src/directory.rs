@@ -188,13 +188,13 @@ pub fn future_directory_name(topic: &str, partition: i32) -> String {
 }
 
 /// Renames the directory of a replica that nobody knows: `topic-partition.<uuid>-stray`, as Kafka names them. Nothing reads it any
-/// more, and nothing removes it. Gives the new name.
+/// more, and nothing removes it. Gives the new name, which needs [`sync_names`].
 pub fn set_aside(path: &Path, topic: &str, partition: i32) -> Result<PathBuf, LogError> {
     rename_with_id(path, topic, partition, "-stray")
 }
 
 /// Renames the directory of a replica that is to go, and has no open log: `topic-partition.<uuid>-delete`. Gives the new name, for
-/// the removal later. With an open log: [`crate::Log::rename_for_deletion`].
+/// the removal after [`sync_names`]. With an open log: [`crate::Log::rename_for_deletion`].
 pub fn rename_for_deletion(path: &Path, topic: &str, partition: i32) -> Result<PathBuf, LogError> {
     rename_with_id(path, topic, partition, "-delete")
 }
@@ -202,8 +202,13 @@ pub fn rename_for_deletion(path: &Path, topic: &str, partition: i32) -> Result<P
 fn rename_with_id(path: &Path, topic: &str, partition: i32, suffix: &str) -> Result<PathBuf, LogError> {
     let to = path.with_file_name(name_with_id(topic, &partition.to_string(), suffix));
     fs::rename(path, &to)?;
-    path.parent().map_or(Ok(()), fs::sync_directory)?;
     Ok(to)
+}
+
+/// Flushes the names in a log directory, once for any number of replicas that were renamed. Until then, a crash can bring the old names
+/// back. So call it before their files are removed, and before another replica takes one of those names.
+pub fn sync_names(log_directory: &Path) -> Result<(), LogError> {
+    fs::sync_directory(log_directory)
 }
 
 /// Whether a partition's directory has a record in it, as far as the sizes of its files tell. Without one it is what a crash has

@@ -13,6 +13,7 @@
 //! | `retention` | chooses the segments to delete |
 //! | `tiering` | what tiered storage needs from a log |
 //! | [`compaction`] | keeps the last value of each key |
+//! | `headers` | walks over the headers of batches |
 //! | `batch_reader` | reads a data file from start to end and checks every batch |
 //! | [`producer_state`] | sequence numbers and open transactions; [`snapshot`] is their file |
 //! | [`transaction_index`] | aborted transactions |
@@ -20,7 +21,7 @@
 //! | [`checkpoint`], [`directory`] | files that belong to a whole log directory |
 //! | `health` | whether a log can still be used |
 //! | `held` | limits how many files stay open |
-//! | `remembered` | limits how many producers logs remember |
+//! | `remembered` | shares limits for the whole process, such as the one for producers, among all partitions |
 //! | `fs` | every file operation whose order matters in a crash |
 
 mod batch_reader;
@@ -35,6 +36,7 @@ pub mod epoch_cache;
 mod error;
 mod flush;
 mod fs;
+mod headers;
 mod health;
 mod held;
 pub mod index;
@@ -64,6 +66,7 @@ pub use flush::FlushTicket;
 pub use log::{AppendInfo, Log};
 pub use read::ReadSlice;
 pub use recovery::{LoadProgress, LoadReport, OpenOptions};
+pub use remembered::{Remembered, SharedLimit};
 pub use retention::{DeletionTicket, remove_files};
 pub use tiering::{Past, SegmentSummary, TierFile};
 pub use time_search::{Found, TimeQuery, Timed, TimedBatch};

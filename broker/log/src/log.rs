@@ -17,6 +17,7 @@ use crate::epoch_cache::EpochCache;
 use crate::error::LogError;
 use crate::health::Health;
 use crate::producer_state::{ProducerState, Verdict};
+use crate::remembered::{Remembered, SharedLimit};
 use crate::segment::Segment;
 use crate::{directory, fs, snapshot};
 
@@ -27,7 +28,9 @@ const SMALL_SNAPSHOT_BYTES: u64 = 4096;
 
 /// With fewer segments than this, a log starts a new one as soon as `segment.ms` or `segment.index.bytes` asks for it.
 const SMALL_SEGMENTS_MAX: usize = 1_000;
-/// With more, it waits until the last segment has this size. It is the smallest value of `segment.bytes`. Every segment takes
+/// If all logs together have many segments, that number is lower for the logs that have the most.
+static SEGMENTS: SharedLimit = SharedLimit::new(250_000, SMALL_SEGMENTS_MAX - 1);
+/// With more segments, a log waits until the last one has this size, the smallest value of `segment.bytes`. Every segment takes
 /// several files, and otherwise clients could have one for each batch.
 pub(crate) const SMALL_SEGMENT_BYTES: u64 = 1 << 20;
 
@@ -56,6 +59,8 @@ pub struct Log {
     pub(crate) config: Arc<LogConfig>,
     /// Sorted by base offset and never empty; the last segment is active.
     pub(crate) segments: Vec<Segment>,
+    /// Their number at the last append or rest.
+    counted_segments: Remembered,
     /// How many of the segments are in the list of segments, beginning with the first.
     pub(crate) listed: usize,
     /// The list was removed, and after a crash it could be there again.
@@ -138,6 +143,7 @@ impl Log {
             directory: Arc::clone(directory),
             config,
             segments,
+            counted_segments: Remembered::new(&SEGMENTS),
             listed: 0,
             may_list_return: false,
             epochs,
@@ -219,6 +225,12 @@ impl Log {
     /// What the log knows about producers.
     pub fn producers(&self) -> &ProducerState {
         &self.producers
+    }
+
+    /// Forgets producers if this log has more than its share of what all logs may remember. Appends do that too, but the share also
+    /// shrinks when other logs grow, so call it regularly.
+    pub fn forget_surplus_producers(&mut self) {
+        self.producers.forget_surplus();
     }
 
     /// The high watermark has moved: transactions that end before it are stable.
@@ -309,6 +321,10 @@ impl Log {
             headers.push((header, position));
             position += header.total_length();
         }
+        // Only here: a follower must take what the leader has, even if `segment.bytes` is smaller by now.
+        if records.len() > self.config.segment_bytes {
+            return Err(LogError::TooLarge { bytes: records.len(), limit: self.config.segment_bytes });
+        }
         self.append(records, &headers, now_ms)
     }
 
@@ -376,20 +392,11 @@ impl Log {
                 is_duplicate: false,
             });
         };
-        if bytes.len() > self.config.segment_bytes {
-            return Err(LogError::TooLarge { bytes: bytes.len(), limit: self.config.segment_bytes });
-        }
         self.check_usable()?;
+        self.counted_segments.set(self.segments.len());
         self.segments.last_mut().map_or(Ok(()), Segment::activate)?;
-        let (config, jitter_ms) = (&self.config, self.jitter_ms);
         let record_ms = headers.iter().map(|(header, _)| header.max_timestamp).max().unwrap_or(now_ms);
-        let has_many_segments = self.segments.len() >= SMALL_SEGMENTS_MAX;
-        let has_room = self.segments.last().is_some_and(|active| {
-            let must_grow = has_many_segments && active.size() < SMALL_SEGMENT_BYTES;
-            active.has_room(bytes.len(), last.last_offset(), config)
-                && (must_grow || !active.is_due(record_ms, config, jitter_ms))
-        });
-        if !has_room {
+        if !self.fits(bytes.len(), last.last_offset(), record_ms) {
             // Use the end of the log, even if the first record has a higher offset because compaction removed those
             // before it. A segment ends where the next one begins, and recovery uses that to notice missing data.
             // The exception is a gap that is too large for one segment.
@@ -414,6 +421,23 @@ impl Log {
             last_offset: last.last_offset(),
             is_duplicate: false,
         })
+    }
+
+    /// Whether records go into the active segment.
+    fn fits(&self, bytes: usize, last_offset: i64, record_ms: i64) -> bool {
+        self.segments.last().is_some_and(|active| {
+            let must_grow =
+                || active.size() < SMALL_SEGMENT_BYTES && self.counted_segments.exceeded_share().is_some();
+            active.has_room(bytes, last_offset, &self.config)
+                && (!active.is_due(record_ms, &self.config, self.jitter_ms) || must_grow())
+        })
+    }
+
+    /// Whether these batches would begin a new segment, which waits for the disk. It misses rare cases, such as a gap in the offsets
+    /// that is too large for one segment.
+    pub fn would_roll(&self, records: &[u8]) -> bool {
+        let times = BatchSlices::new(records).map_while(Result::ok).map(|(header, _)| header.max_timestamp);
+        times.max().is_some_and(|record_ms| !self.fits(records.len(), self.end_offset, record_ms))
     }
 
     /// Adds written batches to the indexes, epochs and producer state.
@@ -528,6 +552,7 @@ impl Log {
         self.unsynced_snapshots.shrink_to_fit();
         self.snapshots.shrink_to_fit();
         self.segments.shrink_to_fit();
+        self.counted_segments.set(self.segments.len());
         self.epochs.rest();
         self.producers.rest();
         match self.segments.last_mut().map_or(Ok(()), Segment::rest) {
@@ -589,16 +614,13 @@ impl Log {
     }
 
     /// Renames the directory to `topic-partition.<uuid>-delete`, so that nothing finds it; returns the name, to
-    /// delete it later.
+    /// delete it later. Call [`directory::sync_names`] before that.
     pub fn rename_for_deletion(self) -> Result<PathBuf, LogError> {
         self.compaction.end();
         let name = self.directory.file_name().and_then(std::ffi::OsStr::to_str).unwrap_or_default();
         let (topic, partition) = name.rsplit_once('-').unwrap_or((name, "0"));
         let to = self.directory.with_file_name(directory::name_with_id(topic, partition, "-delete"));
         fs::rename(&self.directory, &to)?;
-        if let Some(parent) = to.parent() {
-            fs::sync_directory(parent)?;
-        }
         Ok(to)
     }
 }
@@ -608,4 +630,28 @@ fn jitter(directory: &Path, jitter_ms_max: i64) -> i64 {
     let name = directory.file_name().map(std::ffi::OsStr::as_encoded_bytes).unwrap_or_default();
     let hash = name.iter().fold(17u32, |hash, byte| hash.wrapping_mul(31).wrapping_add(u32::from(*byte)));
     if jitter_ms_max <= 0 { 0 } else { i64::from(hash) % jitter_ms_max }
+}
+
+#[cfg(test)]
+mod segment_limit_tests {
+    use ottla_wire::records::{BatchBuilder, BatchOptions};
+
+    use super::*;
+
+    #[test]
+    fn a_log_gets_fewer_small_segments_if_other_logs_have_many() {
+        static LIMIT: SharedLimit = SharedLimit::new(20, 999);
+        let mut other = Remembered::new(&LIMIT);
+        other.set(500);
+        let directory = tempfile::tempdir().unwrap();
+        let config = LogConfig { segment_ms: 1, ..LogConfig::default() };
+        let mut log = Log::create(&directory.path().join("t-0"), Uuid::from_u128(7), config, 0).unwrap();
+        log.counted_segments = Remembered::new(&LIMIT);
+        for time_ms in (0..200).step_by(10) {
+            let mut builder = BatchBuilder::new(BatchOptions::default());
+            builder.add(time_ms, None, Some(b"v"), &[]).unwrap();
+            log.append_as_leader(&mut BytesMut::from(&builder.finish().unwrap()[..]), 0, time_ms).unwrap();
+        }
+        assert_eq!(log.segments.len(), 11);
+    }
 }

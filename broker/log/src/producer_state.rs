@@ -6,11 +6,14 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use ottla_wire::records::BatchHeader;
 
 use crate::error::LogError;
-use crate::remembered::{self, Remembered};
+use crate::remembered::{Remembered, SharedLimit};
 use crate::transaction_index::Aborted;
 
 /// Batches of a producer that a retry is recognised by; a producer has at most so many in flight.
 pub const BATCHES_KEPT: usize = 5;
+
+/// Producers without an open transaction that all logs remember, and that one log does. Each takes 130 to 250 bytes.
+static PRODUCERS: SharedLimit = SharedLimit::new(2_000_000, 100_000);
 
 /// A batch as a retry would repeat it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,6 +54,21 @@ pub struct Producer {
     pub last_offset: i64,
 }
 
+impl Producer {
+    /// Before its first batch is noted.
+    fn new(header: &BatchHeader) -> Self {
+        Self {
+            epoch: header.producer_epoch,
+            batches: VecDeque::new(),
+            coordinator_epoch: -1,
+            transaction_start: None,
+            timestamp: header.max_timestamp,
+            silent_since_ms: i64::MAX,
+            last_offset: header.last_offset(),
+        }
+    }
+}
+
 /// What a batch is to the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
@@ -61,14 +79,22 @@ pub enum Verdict {
 }
 
 /// All producers of a partition.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub struct ProducerState {
-    producers: HashMap<i64, Producer>,
+    /// In boxes, because more than half of the table can be empty.
+    producers: HashMap<i64, Box<Producer>>,
+    /// Those without an open transaction.
     remembered: Remembered,
     /// Open transactions by their first offset.
     open: BTreeMap<i64, i64>,
     /// Ended transactions whose marker is not committed yet: first offset to the marker's.
     unreplicated: BTreeMap<i64, i64>,
+}
+
+impl Default for ProducerState {
+    fn default() -> Self {
+        Self::within(&PRODUCERS)
+    }
 }
 
 /// The sequence behind another; it wraps to 0.
@@ -77,6 +103,15 @@ fn next_sequence(sequence: i32) -> i32 {
 }
 
 impl ProducerState {
+    fn within(limit: &'static SharedLimit) -> Self {
+        Self {
+            producers: HashMap::new(),
+            remembered: Remembered::new(limit),
+            open: BTreeMap::new(),
+            unreplicated: BTreeMap::new(),
+        }
+    }
+
     /// Judges a client's batch before it is appended.
     pub fn check(&self, header: &BatchHeader) -> Result<Verdict, LogError> {
         if !header.has_producer_id() || header.is_control() {
@@ -160,7 +195,7 @@ impl ProducerState {
 
     /// One producer.
     pub fn producer(&self, id: i64) -> Option<&Producer> {
-        self.producers.get(&id)
+        self.producers.get(&id).map(Box::as_ref)
     }
 
     /// Notes a batch that is in the log.
@@ -168,15 +203,9 @@ impl ProducerState {
         if !header.has_producer_id() || header.is_control() {
             return;
         }
-        let producer = self.producers.entry(header.producer_id).or_insert_with(|| Producer {
-            epoch: header.producer_epoch,
-            batches: VecDeque::new(),
-            coordinator_epoch: -1,
-            transaction_start: None,
-            timestamp: header.max_timestamp,
-            silent_since_ms: i64::MAX,
-            last_offset: header.last_offset(),
-        });
+        let known_before = self.producers.len();
+        let producer =
+            self.producers.entry(header.producer_id).or_insert_with(|| Box::new(Producer::new(header)));
         if producer.epoch != header.producer_epoch {
             producer.epoch = header.producer_epoch;
             producer.batches.clear();
@@ -185,6 +214,8 @@ impl ProducerState {
             if producer.batches.len() == BATCHES_KEPT {
                 producer.batches.pop_front();
             }
+            // Otherwise there would be room for 4 batches at first, and then for 8.
+            producer.batches.reserve_exact(1);
             producer.batches.push_back(KnownBatch {
                 first_sequence: header.base_sequence,
                 last_sequence: header.last_sequence(),
@@ -199,27 +230,42 @@ impl ProducerState {
             producer.transaction_start = Some(header.base_offset);
             self.open.insert(header.base_offset, header.producer_id);
         }
-        self.limit_to(remembered::producers_max());
+        if self.producers.len() > known_before {
+            self.forget_surplus();
+        }
+    }
+
+    fn count(&mut self) {
+        self.remembered.set(self.producers.len().saturating_sub(self.open.len()));
+    }
+
+    /// Forgets producers if the log has more than its share of what all logs may remember.
+    pub(crate) fn forget_surplus(&mut self) {
+        self.count();
+        if let Some(share) = self.remembered.exceeded_share() {
+            self.limit_to(share);
+        }
     }
 
     /// If there are more producers without an open transaction, forgets those that have been silent the longest. It forgets a
     /// quarter of them at once, so that clients cannot cause a search with every batch.
     fn limit_to(&mut self, producers_max: usize) {
         let idle = self.producers.len().saturating_sub(self.open.len());
-        if idle > producers_max {
-            let is_idle = |producer: &&Producer| producer.transaction_start.is_none();
-            let mut offsets: Vec<i64> =
-                self.producers.values().filter(is_idle).map(|producer| producer.last_offset).collect();
-            let surplus = offsets.len().saturating_sub(producers_max - producers_max / 4);
-            if let Some(last) = surplus.checked_sub(1) {
-                let (_, forgotten_until, _) = offsets.select_nth_unstable(last);
-                let forgotten_until = *forgotten_until;
-                self.producers.retain(|_, producer| {
-                    producer.transaction_start.is_some() || producer.last_offset > forgotten_until
-                });
-            }
+        // The search also passes all open transactions, so with many of them it has to be rarer.
+        if idle <= producers_max + self.open.len() / 8 {
+            return;
         }
-        self.remembered.set(self.producers.len());
+        let idle = self.producers.values().filter(|producer| producer.transaction_start.is_none());
+        let mut offsets: Vec<i64> = idle.map(|producer| producer.last_offset).collect();
+        let surplus = offsets.len().saturating_sub(producers_max - producers_max / 4);
+        if let Some(last) = surplus.checked_sub(1) {
+            let forgotten_until = *offsets.select_nth_unstable(last).1;
+            self.producers.retain(|_, producer| {
+                producer.transaction_start.is_some() || producer.last_offset > forgotten_until
+            });
+            self.producers.shrink_to_fit();
+        }
+        self.count();
     }
 
     /// Notes an end-of-transaction marker; gives the transaction if it was aborted.
@@ -230,15 +276,8 @@ impl ProducerState {
         coordinator_epoch: i32,
     ) -> Option<Aborted> {
         let offset = header.last_offset();
-        let producer = self.producers.entry(header.producer_id).or_insert_with(|| Producer {
-            epoch: header.producer_epoch,
-            batches: VecDeque::new(),
-            coordinator_epoch,
-            transaction_start: None,
-            timestamp: header.max_timestamp,
-            silent_since_ms: i64::MAX,
-            last_offset: offset,
-        });
+        let producer =
+            self.producers.entry(header.producer_id).or_insert_with(|| Box::new(Producer::new(header)));
         if header.producer_epoch > producer.epoch {
             producer.epoch = header.producer_epoch;
             producer.batches.clear();
@@ -248,9 +287,12 @@ impl ProducerState {
         producer.silent_since_ms = i64::MAX;
         producer.last_offset = offset;
         let first_offset = producer.transaction_start.take();
-        self.remembered.set(self.producers.len());
+        if let Some(first_offset) = first_offset {
+            self.open.remove(&first_offset);
+        }
+        // A transaction without records adds a producer too.
+        self.forget_surplus();
         let first_offset = first_offset?;
-        self.open.remove(&first_offset);
         self.unreplicated.insert(first_offset, offset);
         // As Kafka has it: where the next transaction that is still open begins, or else behind the marker.
         let last_stable_offset = self.open.keys().next().copied().unwrap_or(offset + 1);
@@ -282,11 +324,13 @@ impl ProducerState {
             producer.silent_since_ms = producer.silent_since_ms.min(now_ms);
             producer.transaction_start.is_some() || now_ms - producer.silent_since_ms <= silence_ms_max
         });
-        self.remembered.set(self.producers.len());
+        self.producers.shrink_to_fit();
+        self.count();
     }
 
     /// Keeps no more memory than what is known takes.
     pub(crate) fn rest(&mut self) {
+        self.forget_surplus();
         for producer in self.producers.values_mut() {
             producer.batches.shrink_to_fit();
         }
@@ -295,7 +339,7 @@ impl ProducerState {
 
     /// All producers.
     pub fn producers(&self) -> impl Iterator<Item = (i64, &Producer)> {
-        self.producers.iter().map(|(id, producer)| (*id, producer))
+        self.producers.iter().map(|(id, producer)| (*id, &**producer))
     }
 
     /// Adds a producer that a snapshot has. Called again for the same producer, it adds later batches.
@@ -304,13 +348,14 @@ impl ProducerState {
             self.open.insert(start, id);
         }
         if let Some(mut known) = self.producers.remove(&id).filter(|known| known.epoch == producer.epoch) {
+            known.batches.reserve_exact(producer.batches.len());
             known.batches.append(&mut producer.batches);
             let surplus = known.batches.len().saturating_sub(BATCHES_KEPT);
             known.batches.drain(..surplus);
             producer.batches = known.batches;
         }
-        self.producers.insert(id, producer);
-        self.remembered.set(self.producers.len());
+        self.producers.insert(id, Box::new(producer));
+        self.count();
     }
 
     /// How many producers it knows.
@@ -401,6 +446,46 @@ mod tests {
             state.check(&batch(3, 0, 39, 1, 1_950)).unwrap(),
             Verdict::Duplicate(state.producers[&3].batches[4])
         );
+    }
+
+    #[test]
+    fn a_flood_of_producer_ids_in_many_logs_costs_other_logs_nothing() {
+        static LIMIT: SharedLimit = SharedLimit::new(2_000, 1_000);
+        let mut usual = ProducerState::within(&LIMIT);
+        for id in 0..50 {
+            usual.append(&batch(id, 0, 0, 1, id));
+        }
+        let mut flooded = vec![ProducerState::within(&LIMIT); 20];
+        let known = |logs: &[ProducerState]| logs.iter().map(ProducerState::len).sum::<usize>();
+        for id in 0..500 {
+            for state in &mut flooded {
+                state.append(&if id == 0 { transactional(0, 0) } else { batch(id + 1, 0, 0, 1, id) });
+            }
+            assert!(known(&flooded) < 2_100, "{} after {id}", known(&flooded));
+        }
+        // A log that got its producers while there was room gives them up without an append.
+        flooded.truncate(1);
+        for id in 500..1_300 {
+            flooded[0].append(&batch(id + 1, 0, 0, 1, id));
+        }
+        let copies = vec![flooded[0].clone(); 19];
+        flooded.extend(copies);
+        flooded.iter_mut().for_each(ProducerState::forget_surplus);
+        assert!(known(&flooded) < 2_100, "{}", known(&flooded));
+        assert!(flooded.iter().all(|state| state.producer(1).is_some()), "its transaction is open");
+        assert!(flooded[0].producers.capacity() < 250, "the table has shrunk");
+        usual.forget_surplus();
+        assert_eq!(usual.len(), 50);
+    }
+
+    #[test]
+    fn producers_that_only_have_a_marker_are_limited_too() {
+        static LIMIT: SharedLimit = SharedLimit::new(1_000, 100);
+        let mut state = ProducerState::within(&LIMIT);
+        for id in 0..300 {
+            state.end_transaction(&batch(id, 0, -1, 1, id), true, 0);
+            assert!(state.len() <= 100 && state.producer(id).is_some());
+        }
     }
 
     fn transactional(sequence: i32, offset: i64) -> BatchHeader {

@@ -1,17 +1,21 @@
 //! Finds records by offset, for readers that send the bytes themselves.
 
+use std::collections::HashSet;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_wire::records::{Batch, BatchHeader};
+use ottla_wire::records::{Batch, BatchHeader, BatchSlices, HEADER_BYTES};
 
 use crate::error::LogError;
 use crate::log::Log;
 use crate::segment::Segment;
 use crate::transaction_index::Aborted;
+
+/// A list of this many aborted transactions is not worth shortening.
+const FEW_ABORTED: usize = 16;
 
 /// Whole batches as a range of a file.
 #[derive(Debug, Clone)]
@@ -32,6 +36,21 @@ impl ReadSlice {
         let mut bytes = vec![0; self.length];
         self.file.read_exact_at(&mut bytes, self.position)?;
         Ok(bytes.into())
+    }
+
+    /// Shortens a list of aborted transactions (producer id, first offset), so that it is much smaller than the slice. Any number of
+    /// transactions can begin before a slice and end after it, but a reader only needs those of the producers in it.
+    pub fn drop_unrelated(&self, aborted: &mut Vec<(i64, i64)>) -> std::io::Result<()> {
+        // Only a list with more entries than there can be batches is a reason to read them.
+        if aborted.len() > FEW_ABORTED + self.length / HEADER_BYTES {
+            let bytes = self.to_bytes()?;
+            let producers = BatchSlices::new(&bytes).map(|batch| batch.map(|(header, _)| header.producer_id));
+            let producers: HashSet<i64> =
+                producers.collect::<Result<_, _>>().map_err(std::io::Error::other)?;
+            aborted.retain(|(producer_id, _)| producers.contains(producer_id));
+            aborted.shrink_to_fit();
+        }
+        Ok(())
     }
 }
 
@@ -137,16 +156,6 @@ impl Log {
         }
         Ok(found)
     }
-}
-
-/// Reads one whole batch.
-pub(crate) fn read_batch(segment: &Segment, position: u64) -> Result<Batch, LogError> {
-    let file = segment.file()?;
-    let header = segment.header_at(&file, position)?.ok_or_else(|| {
-        LogError::corrupt(&segment.path(), position, "the file ends before this position".to_owned())
-    })?;
-    check_whole(segment, position, &header)?;
-    read_batch_of(&header, &file, &segment.path(), position)
 }
 
 /// Checks that a segment holds a batch to its end.

@@ -8,13 +8,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use ottla_wire::records::BatchHeader;
-
 use crate::batch_reader::BatchReader;
 use crate::compaction::finish_swaps;
 use crate::config::LogConfig;
 use crate::epoch_cache::EpochCache;
 use crate::error::LogError;
+use crate::headers::Headers;
 use crate::log::Log;
 use crate::producer_state::ProducerState;
 use crate::segment::{SWAP, Segment, file_name};
@@ -274,22 +273,21 @@ impl Log {
             active.reset_offset_and_time_indexes()?;
             active.index_again()?;
         }
-        let mut position = active.offsets.last().map_or(0, |entry| u64::from(entry.position));
+        let mut headers =
+            Headers::new(&file, active.offsets.last().map_or(0, |entry| u64::from(entry.position)));
         let mut end = base;
         active.first_timestamp = active.complete_header_at(&file, 0)?.map(|header| header.max_timestamp);
-        while position < active.size() {
-            let Some(header) = active.complete_header_at(&file, position)? else {
-                // A copied or damaged directory with a marker of a clean stop: what is not a batch cannot be served.
-                report.truncated_bytes += active.size() - position;
-                active.truncate(position, end)?;
-                break;
-            };
+        while let Some((header, _)) = headers.advance_complete(active)? {
             if header.max_timestamp > active.max_timestamp && header.record_count > 0 {
                 active.max_timestamp = header.max_timestamp;
                 active.max_timestamp_offset = header.last_offset();
             }
             end = header.next_offset();
-            position += header.total_length() as u64;
+        }
+        if headers.position() < active.size() {
+            // A copied or damaged directory with a marker of a clean stop: what is not a batch cannot be served.
+            report.truncated_bytes += active.size() - headers.position();
+            active.truncate(headers.position(), end)?;
         }
         self.end_offset = end;
         Ok(())
@@ -303,12 +301,13 @@ impl Log {
         }
         let mut found = Vec::new();
         for segment in &self.segments {
-            walk(segment, 0, |header, _| {
+            let file = segment.file()?;
+            let mut headers = Headers::new(&file, 0);
+            while let Some((header, _)) = headers.advance(segment)? {
                 if found.last().is_none_or(|(epoch, _)| *epoch < header.partition_leader_epoch) {
                     found.push((header.partition_leader_epoch, header.base_offset));
                 }
-                Ok(())
-            })?;
+            }
         }
         for (epoch, start) in found {
             self.epochs.assign(epoch, start)?;
@@ -409,23 +408,24 @@ fn replay(
     let end = segments.partition_point(|segment| segment.base_offset() < until);
     for (at, segment) in segments.iter().enumerate().take(end).skip(first) {
         let start = segment.find(from)?.map_or(segment.size(), |(_, position)| position);
-        walk(segment, start, |header, position| {
+        let file = segment.file()?;
+        let mut headers = Headers::new(&file, start);
+        while let Some((header, position)) = headers.advance(segment)? {
             if !(from..until).contains(&header.base_offset) {
-                return Ok(());
+                continue;
             }
             replayed.bytes += header.total_length() as u64;
             if !header.is_control() {
-                producers.append(header);
+                producers.append(&header);
             } else if header.is_transactional() {
-                let batch = crate::read::read_batch(segment, position)?;
+                let batch = headers.batch(segment, &header, position)?;
                 if let Some((commit, epoch)) = marker(&batch)
-                    && let Some(found) = producers.end_transaction(header, commit, epoch)
+                    && let Some(found) = producers.end_transaction(&header, commit, epoch)
                 {
                     replayed.aborted.push((at, found));
                 }
             }
-            Ok(())
-        })?;
+        }
     }
     Ok(replayed)
 }
@@ -439,21 +439,6 @@ fn marker(batch: &ottla_wire::records::Batch) -> Option<(bool, i32)> {
         }
         _ => None,
     }
-}
-
-/// Calls for each batch of a segment from a position on.
-fn walk(
-    segment: &Segment,
-    from: u64,
-    mut visit: impl FnMut(&BatchHeader, u64) -> Result<(), LogError>,
-) -> Result<(), LogError> {
-    let file = segment.file()?;
-    let mut position = from;
-    while let Some(header) = segment.header_at(&file, position)? {
-        visit(&header, position)?;
-        position += header.total_length() as u64;
-    }
-    Ok(())
 }
 
 /// Finishes the swaps that a crash has interrupted; gives the files that are there then.

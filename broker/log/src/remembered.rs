@@ -1,46 +1,101 @@
-//! Counts the producers that all logs of the process remember, and limits them.
+//! Shares a limit for the whole process among all partitions.
 //!
-//! Anybody with the Write permission can make up a new producer id for every batch. A log remembers each of them until
-//! `producer.id.expiration.ms` has passed, which takes several times more memory than the client has sent.
+//! Clients decide how much a partition remembers: for example, they can make up a new producer id for every batch. A limit for each
+//! partition is not enough, because a client can write to thousands of them. So when all partitions together remember too much, those
+//! that have the most must do with less. A partition that has less than an equal part of the limit is never affected.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// One log remembers at most this many producers without an open transaction.
-const PRODUCERS_MAX: usize = 100_000;
-/// When all logs together remember more than this ...
-const PRODUCERS_OF_ALL_LOGS_MAX: usize = 1_000_000;
-/// ... one log remembers at most this many.
-const PRODUCERS_MAX_WHEN_MANY: usize = 1_000;
+/// A partition can always remember this many, so that it goes on working however many partitions there are.
+const SHARE_MIN: usize = 8;
+/// Class `n` has the partitions with at least 2^n and fewer than 2^(n+1). The last one also has all larger ones.
+const CLASSES: usize = 18;
 
-static OF_ALL_LOGS: AtomicUsize = AtomicUsize::new(0);
-
-/// How many producers a log may remember now.
-pub(crate) fn producers_max() -> usize {
-    max_for(OF_ALL_LOGS.load(Ordering::Relaxed))
+/// Counts one kind of thing that partitions remember. It has no lock, so its numbers can be off for a moment.
+#[derive(Debug)]
+pub struct SharedLimit {
+    of_all_max: usize,
+    of_one_max: usize,
+    classes: [Class; CLASSES],
 }
 
-fn max_for(of_all_logs: usize) -> usize {
-    if of_all_logs > PRODUCERS_OF_ALL_LOGS_MAX { PRODUCERS_MAX_WHEN_MANY } else { PRODUCERS_MAX }
+#[derive(Debug)]
+struct Class {
+    partitions: AtomicUsize,
+    sum: AtomicUsize,
 }
 
-/// The producers of one log. They count until this is dropped.
-#[derive(Debug, Default)]
-pub(crate) struct Remembered(usize);
+impl SharedLimit {
+    /// A limit for all partitions together, and one for each of them.
+    pub const fn new(of_all_max: usize, of_one_max: usize) -> Self {
+        let classes =
+            [const { Class { partitions: AtomicUsize::new(0), sum: AtomicUsize::new(0) } }; CLASSES];
+        Self { of_all_max, of_one_max, classes }
+    }
+
+    /// How many one partition may have now. If none has more, all together are within the limit.
+    fn share(&self) -> usize {
+        let read =
+            |class: &Class| (class.partitions.load(Ordering::Relaxed), class.sum.load(Ordering::Relaxed));
+        let classes = self.classes.each_ref().map(read);
+        let mut left = self.of_all_max;
+        let mut larger: usize = classes.iter().map(|(partitions, _)| partitions).sum();
+        for (class, (partitions, sum)) in classes.into_iter().enumerate() {
+            // A class keeps all that it has if that leaves at least as much for each of the larger partitions.
+            if sum + (larger - partitions) * (2 << class) > left {
+                return (left / larger.max(1)).clamp(SHARE_MIN, self.of_one_max);
+            }
+            left -= sum;
+            larger -= partitions;
+        }
+        self.of_one_max
+    }
+
+    fn class_of(&self, count: usize) -> Option<&Class> {
+        self.classes.get((count.checked_ilog2()? as usize).min(CLASSES - 1))
+    }
+}
+
+/// What one partition remembers. It counts until this is dropped.
+#[derive(Debug)]
+pub struct Remembered {
+    limit: &'static SharedLimit,
+    count: usize,
+}
 
 impl Remembered {
-    pub(crate) fn set(&mut self, count: usize) {
-        if count != self.0 {
-            // Adding wraps, so it can also subtract.
-            OF_ALL_LOGS.fetch_add(count.wrapping_sub(self.0), Ordering::Relaxed);
-            self.0 = count;
+    /// Nothing yet.
+    pub fn new(limit: &'static SharedLimit) -> Self {
+        Self { limit, count: 0 }
+    }
+
+    /// Notes how many the partition has now.
+    pub fn set(&mut self, count: usize) {
+        if count == self.count {
+            return;
         }
+        if let Some(class) = self.limit.class_of(self.count) {
+            class.partitions.fetch_sub(1, Ordering::Relaxed);
+            class.sum.fetch_sub(self.count, Ordering::Relaxed);
+        }
+        if let Some(class) = self.limit.class_of(count) {
+            class.partitions.fetch_add(1, Ordering::Relaxed);
+            class.sum.fetch_add(count, Ordering::Relaxed);
+        }
+        self.count = count;
+    }
+
+    /// How many the partition may have, if it has more than that.
+    pub fn exceeded_share(&self) -> Option<usize> {
+        // Most partitions have few, and need not read what all threads write.
+        (self.count > SHARE_MIN).then(|| self.limit.share()).filter(|share| self.count > *share)
     }
 }
 
 impl Clone for Remembered {
     fn clone(&self) -> Self {
-        let mut clone = Self::default();
-        clone.set(self.0);
+        let mut clone = Self::new(self.limit);
+        clone.set(self.count);
         clone
     }
 }
@@ -56,8 +111,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_log_remembers_fewer_producers_when_all_logs_remember_many() {
-        assert_eq!(max_for(PRODUCERS_OF_ALL_LOGS_MAX), PRODUCERS_MAX);
-        assert_eq!(max_for(PRODUCERS_OF_ALL_LOGS_MAX + 1), PRODUCERS_MAX_WHEN_MANY);
+    fn the_partitions_that_have_the_most_must_do_with_less() {
+        static LIMIT: SharedLimit = SharedLimit::new(2_000_000, 100_000);
+        let partitions = |partitions: usize, count: usize| {
+            let mut one = Remembered::new(&LIMIT);
+            one.set(count);
+            vec![one; partitions]
+        };
+        let (usual, busy) = (partitions(10_000, 50), partitions(1, 5_000));
+        assert_eq!(LIMIT.share(), 100_000);
+
+        let few = partitions(100, 100_000);
+        assert_eq!(few[0].exceeded_share(), Some((2_000_000 - 505_000) / 100));
+        assert_eq!((usual[0].exceeded_share(), busy[0].exceeded_share()), (None, None));
+        drop(few);
+
+        let many = partitions(9_000, 1_000);
+        assert_eq!(many[0].exceeded_share(), Some((2_000_000 - 500_000) / 9_001));
+        assert_eq!(usual[0].exceeded_share(), None);
+        drop(many);
+        assert_eq!(LIMIT.share(), 100_000);
     }
 }

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use crate::config::LogConfig;
 use crate::error::LogError;
 use crate::fs;
+use crate::headers::Headers;
 use crate::held::HeldFile;
 use crate::index::{Index, Position, Time};
 use crate::segment_file::{Kind, SegmentFile};
@@ -288,12 +289,14 @@ impl Segment {
         Ok(self.header_at(&*self.file()?, 0)?.map(|header| header.max_timestamp))
     }
 
-    /// Reads the header at a position; `None` at the end of the file.
+    /// Reads the header at a position; `None` at the end of the file. For more than one, use [`Headers`].
     pub(crate) fn header_at(&self, file: &File, position: u64) -> Result<Option<BatchHeader>, LogError> {
         if position >= self.size {
             return Ok(None);
         }
         let mut bytes = [0; HEADER_BYTES];
+        #[cfg(test)]
+        crate::headers::tests::count_read(HEADER_BYTES);
         file.read_exact_at(&mut bytes, position).map_err(LogError::io_at("cannot read", &self.data))?;
         BatchHeader::parse(&bytes)
             .map(Some)
@@ -320,18 +323,18 @@ impl Segment {
     pub(crate) fn find(&self, offset: i64) -> Result<Option<(BatchHeader, u64)>, LogError> {
         let file = self.file()?;
         let relative = u32::try_from((offset - self.base_offset).max(0)).unwrap_or(u32::MAX);
-        let mut position = self
+        let near = self
             .offsets
             .find(|entry| entry.relative_offset <= relative)
             // Nobody checks the indexes of old segments when the log opens. A wrong index only makes the search
             // slower.
             .filter(|entry| self.is_active || self.entry_fits(&file, *entry))
             .map_or(0, |entry| u64::from(entry.position));
-        while let Some(header) = self.header_at(&file, position)? {
+        let mut headers = Headers::new(&file, near);
+        while let Some((header, position)) = headers.advance(self)? {
             if header.last_offset() >= offset {
                 return Ok(Some((header, position)));
             }
-            position += header.total_length() as u64;
         }
         Ok(None)
     }
@@ -340,11 +343,10 @@ impl Segment {
     pub(crate) fn end_offset(&self) -> Result<i64, LogError> {
         let file = self.file()?;
         let near = self.offsets.last().filter(|entry| self.entry_fits(&file, *entry));
-        let mut position = near.map_or(0, |entry| u64::from(entry.position));
+        let mut headers = Headers::new(&file, near.map_or(0, |entry| u64::from(entry.position)));
         let mut end = self.base_offset;
-        while let Some(header) = self.header_at(&file, position)? {
+        while let Some((header, _)) = headers.advance(self)? {
             end = header.next_offset();
-            position += header.total_length() as u64;
         }
         Ok(end)
     }
@@ -361,15 +363,13 @@ impl Segment {
             .offsets
             .find(|entry| u64::from(entry.position) <= limit)
             .map_or(0, |entry| u64::from(entry.position));
-        let mut position = near.max(from);
-        while let Some(header) = self.header_at(&file, position)? {
-            let end = position + header.total_length() as u64;
-            if end > limit {
+        let mut headers = Headers::new(&file, near.max(from));
+        while let Some((header, position)) = headers.advance(self)? {
+            if headers.position() > limit {
                 return Ok((position, header.base_offset));
             }
-            position = end;
         }
-        Ok((position, end_offset))
+        Ok((headers.position(), end_offset))
     }
 
     /// Truncates the data file and the indexes before an offset.
@@ -389,13 +389,12 @@ impl Segment {
         self.first_timestamp = self.header_at(&file, 0)?.map(|header| header.max_timestamp);
         self.bytes_since_index = 0;
         // Batches after the last entry of the time index.
-        let mut position = self.offsets.last().map_or(0, |last| u64::from(last.position));
-        while let Some(header) = self.header_at(&file, position)? {
+        let mut headers = Headers::new(&file, self.offsets.last().map_or(0, |last| u64::from(last.position)));
+        while let Some((header, _)) = headers.advance(self)? {
             if header.max_timestamp > self.max_timestamp && header.record_count > 0 {
                 self.max_timestamp = header.max_timestamp;
                 self.max_timestamp_offset = header.last_offset();
             }
-            position += header.total_length() as u64;
         }
         Ok(())
     }
@@ -421,10 +420,9 @@ impl Segment {
     /// Fills empty indexes from the data file, up to the first byte that does not belong to a batch.
     pub(crate) fn index_again(&mut self) -> Result<(), LogError> {
         let file = self.file()?;
-        let mut position = 0;
-        while let Some(header) = self.complete_header_at(&file, position)? {
+        let mut headers = Headers::new(&file, 0);
+        while let Some((header, position)) = headers.advance_complete(self)? {
             self.note(&header, position, INDEX_INTERVAL_BYTES)?;
-            position += header.total_length() as u64;
         }
         Ok(())
     }

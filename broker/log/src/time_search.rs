@@ -10,6 +10,7 @@ use std::sync::Arc;
 use ottla_wire::records::BatchHeader;
 
 use crate::error::LogError;
+use crate::headers::Headers;
 use crate::log::Log;
 use crate::read::{check_whole, read_batch_of};
 use crate::segment::Segment;
@@ -121,18 +122,18 @@ impl Log {
                 .map_or(segment.base_offset(), |entry| {
                     segment.base_offset() + i64::from(entry.relative_offset)
                 });
-            let Some((_, mut position)) = segment.find(indexed.max(from))? else { continue };
+            let Some((_, start)) = segment.find(indexed.max(from))? else { continue };
             let file = segment.file()?;
-            while let Some(header) = segment.header_at(&file, position)? {
+            let mut walk = Headers::new(&file, start);
+            while let Some((header, position)) = walk.advance(segment)? {
                 // A damaged file can have smaller offsets behind greater ones. The search must not go back to them.
                 if header.max_timestamp >= timestamp && header.last_offset() >= from {
-                    return self.timed(segment, file, position, header, timestamp);
+                    return self.timed(segment, Arc::clone(&file), position, header, timestamp);
                 }
                 headers += 1;
                 if headers == HEADERS_MAX && header.next_offset() > from {
                     return Ok(Timed::NothingBefore(header.next_offset()));
                 }
-                position += header.total_length() as u64;
             }
         }
         Ok(Timed::Nothing)

@@ -397,3 +397,13 @@ fn a_transaction_whose_marker_was_deleted_stays_ended_after_a_crash() {
     std::fs::write(older, with_open_transaction).unwrap();
     assert_eq!(open(directory.path(), OpenOptions::default()).last_stable_offset(3), 3);
 }
+
+/// The leader took the batch before somebody lowered `segment.bytes`. The follower would fetch it again and again.
+#[test]
+fn a_follower_takes_a_batch_that_is_larger_than_its_segments() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut log = create(directory.path(), LogConfig { segment_bytes: 100, ..config() });
+    assert!(log.append_as_leader(&mut plain(50, 5), 0, 5).is_err());
+    log.append_as_follower(&plain(50, 5).freeze(), 0).unwrap();
+    assert_eq!(log.end_offset(), 50);
+}

@@ -10,7 +10,7 @@ use tokio_util::task::TaskTracker;
 
 use super::manager::ReplicaManager;
 use super::partition::Partition;
-use super::shared::{LogDir, PartitionId};
+use super::shared::{LogDir, PartitionId, SYNC_THREADS_MAX};
 
 /// A follower that lags is noticed within this part of `replica.lag.time.max.ms`; Kafka checks at half.
 const LAG_CHECKS_PER_LAG_TIME: u64 = 2;
@@ -24,14 +24,14 @@ const FLUSH_CHECK_MS: u64 = 1_000;
 /// A log without an append for so many of those rounds gives back what it holds in memory.
 const REST_CHECK_ROUNDS: u64 = 10;
 
-/// So many files of a directory are synced side by side in a group commit.
-const SYNC_THREADS_MAX: usize = 8;
-
 /// What could not be synced because the disk is full is tried again after so long.
 const FULL_DISK_PAUSE_MS: u64 = 500;
 
 /// Removed replicas are looked at this often.
 const DELETION_CHECK_MS: u64 = 1_000;
+
+/// Partitions that remember more than their share forget the rest this often.
+const SURPLUS_CHECK_MS: u64 = 1_000;
 
 /// Starts all timers. They end when `stop` is cancelled; `tracker` tells when they have.
 pub fn start(manager: &Arc<ReplicaManager>, tracker: &TaskTracker, stop: &CancellationToken) {
@@ -67,6 +67,12 @@ pub fn start(manager: &Arc<ReplicaManager>, tracker: &TaskTracker, stop: &Cancel
         manager.directories().measure_room();
         manager.directories().clear_without_space();
         manager.bring_back();
+    });
+    every_on_disk(manager, tracker, stop, SURPLUS_CHECK_MS, |manager| {
+        let now_ms = manager.shared().grant.now().ms;
+        for partition in manager.partitions() {
+            partition.forget_surplus(now_ms);
+        }
     });
     super::cleaner::start(manager, tracker, stop);
     super::moves::start(manager, tracker, stop);

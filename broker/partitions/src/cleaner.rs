@@ -1,6 +1,7 @@
 //! Compacts the logs whose policy asks for it: `log.cleaner.threads` passes at a time, each for one log.
 //!
-//! Logs whose oldest uncompacted record has reached `max.compaction.lag.ms` come first, then the log with the largest uncompacted
+//! Logs take turns in the order in which they became due, so no setting of a topic can keep the others from being compacted. Among
+//! those that became due together, the ones that have reached `max.compaction.lag.ms` come first, then the largest uncompacted
 //! part. A pass reads and writes without the partition's lock and takes it only to replace segments. If a log cannot be
 //! compacted, the broker logs its name, counts it and does not try again until it restarts. The other logs are still compacted.
 
@@ -10,7 +11,9 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
 use ottla_link::Clock;
-use ottla_log::compaction::{CompactionError, CompactionPlan, CompactionReport, OffsetMap, compact};
+use ottla_log::compaction::{
+    Cleanable, CompactionError, CompactionPlan, CompactionReport, OffsetMap, compact,
+};
 use ottla_log::directory;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -54,6 +57,43 @@ struct Progress {
     first_dirty: HashMap<PartitionId, i64>,
     at_work: HashSet<PartitionId>,
     uncleanable: HashSet<PartitionId>,
+    queue: Queue,
+}
+
+/// The order of the logs that are due. A log waits for at most one pass of each of the others.
+#[derive(Debug, Default)]
+struct Queue {
+    /// Counts the choices.
+    round: u64,
+    /// The round since which each log has been waiting.
+    waiting: HashMap<PartitionId, u64>,
+    /// Logs whose last pass has ended early, since the last pause for that reason.
+    interrupted: HashSet<PartitionId>,
+}
+
+impl Queue {
+    /// Takes the next one out of all logs that are due now. If it is due again after its pass, it goes to the end.
+    fn take(&mut self, due: &[(PartitionId, Cleanable)]) -> Option<usize> {
+        self.round += 1;
+        let since = |id: &PartitionId| self.waiting.get(id).copied().unwrap_or(self.round);
+        let (at, (next, _)) = due.iter().enumerate().min_by(|(_, (id, log)), (_, (other_id, other))| {
+            let by_wait = since(id).cmp(&since(other_id));
+            by_wait.then(other.must.cmp(&log.must)).then(other.ratio.total_cmp(&log.ratio))
+        })?;
+        let waiting = due.iter().filter(|(id, _)| id != next).map(|(id, _)| (*id, since(id))).collect();
+        self.waiting = waiting;
+        Some(at)
+    }
+
+    /// Whether to go on without a pause after a log has changed during its pass. A client can cause that for each of its logs, so the
+    /// others do not wait for it. But a missing file looks the same and stays missing, so there is a pause when a log fails again.
+    fn goes_on_after(&mut self, interrupted: PartitionId) -> bool {
+        let is_first = self.interrupted.insert(interrupted);
+        if !is_first {
+            self.interrupted.clear();
+        }
+        is_first
+    }
 }
 
 struct Cleaner {
@@ -127,7 +167,7 @@ async fn run(cleaner: Arc<Cleaner>, names: Arc<Mutex<ByName>>) {
 }
 
 impl Cleaner {
-    /// Compacts the log that needs it most; false when none does.
+    /// Compacts the next log; false if a pause is to follow.
     fn pass(&self, map: &mut OffsetMap, names: &Mutex<ByName>) -> bool {
         let Some((partition, first_dirty)) = self.choose(names) else { return false };
         let id = partition.id();
@@ -139,6 +179,7 @@ impl Cleaner {
         match outcome {
             Ok(Some((next, report))) => {
                 progress.first_dirty.insert(id, next);
+                progress.queue.interrupted.remove(&id);
                 counters.compactions.add(1);
                 counters.compacted_bytes.add(usize::try_from(report.bytes_read).unwrap_or(usize::MAX));
                 tracing::debug!(
@@ -146,7 +187,8 @@ impl Cleaner {
                     written = report.bytes_written, keys = report.keys, "compacted"
                 );
             }
-            Ok(None) | Err(CompactionError::Superseded | CompactionError::Stopped) => return false,
+            Ok(None) | Err(CompactionError::Superseded) => return progress.queue.goes_on_after(id),
+            Err(CompactionError::Stopped) => return false,
             Err(CompactionError::Log(error)) if error.is_fatal() => {
                 // It may have left the log in between, or tell of the disk.
                 partition.note_fault(&log_dir, &error);
@@ -175,8 +217,9 @@ impl Cleaner {
             return None;
         }
         let now_ms = Clock::steady_wall_ms();
-        let mut best: Option<(bool, f64, Arc<Partition>, Option<i64>)> = None;
+        let (mut due, mut partitions) = (Vec::new(), Vec::new());
         let mut progress = self.progress.lock();
+        progress.queue.interrupted.retain(|id| self.manager.by_id(*id).is_some());
         for partition in self.manager.partitions() {
             let id = partition.id();
             if !partition.rules().compacts()
@@ -202,14 +245,10 @@ impl Cleaner {
                 }
                 _ => continue,
             };
-            let is_better = best
-                .as_ref()
-                .is_none_or(|(must, ratio, ..)| (cleanable.must, cleanable.ratio) > (*must, *ratio));
-            if is_better {
-                best = Some((cleanable.must, cleanable.ratio, partition, first_dirty));
-            }
+            due.push((id, cleanable));
+            partitions.push((partition, first_dirty));
         }
-        let (_, _, partition, first_dirty) = best?;
+        let (partition, first_dirty) = partitions.swap_remove(progress.queue.take(&due)?);
         progress.at_work.insert(partition.id());
         Some((partition, first_dirty))
     }
@@ -287,5 +326,40 @@ impl Cleaner {
         if let Err(error) = log_dir.checkpoints.cleaner_offsets.write(entries) {
             tracing::warn!(%error, "cannot save the progress of compaction");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn id(index: i32) -> PartitionId {
+        PartitionId { topic_id: uuid::Uuid::nil(), index }
+    }
+
+    fn log(index: i32, must: bool, ratio: f64) -> (PartitionId, Cleanable) {
+        (id(index), Cleanable { must, ratio, is_due: true, ..Cleanable::default() })
+    }
+
+    #[test]
+    fn logs_that_are_always_urgent_do_not_starve_the_others() {
+        let mut queue = Queue::default();
+        let due = [log(0, false, 0.6), log(1, true, 0.1), log(2, false, 0.9), log(3, true, 1.0)];
+        let order: Vec<usize> = (0..8).map(|_| queue.take(&due).unwrap()).collect();
+        assert_eq!(order, [3, 1, 2, 0, 3, 1, 2, 0]);
+    }
+
+    #[test]
+    fn new_logs_wait_behind_those_that_were_due_before() {
+        let mut queue = Queue::default();
+        assert_eq!(queue.take(&[log(0, false, 0.6), log(1, true, 1.0)]), Some(1));
+        assert_eq!(queue.take(&[log(0, false, 0.6), log(2, true, 1.0)]), Some(0));
+    }
+
+    #[test]
+    fn interrupted_passes_cause_one_pause_for_all_logs() {
+        let mut queue = Queue::default();
+        let goes_on = [0, 1, 2, 0, 1, 2].map(|index| queue.goes_on_after(id(index)));
+        assert_eq!(goes_on, [true, true, true, false, true, true]);
     }
 }

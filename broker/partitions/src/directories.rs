@@ -23,6 +23,9 @@ use super::upkeep::Checkpointed;
 /// Log directories that take no new replicas (KIP-1066).
 pub const CORDONED: &str = "cordoned.log.dirs";
 
+/// At most this many files wait for `file.delete.delay.ms`. A topic can ask for any delay, and each file takes memory and an inode.
+pub(super) const DELAYED_FILES_MAX: usize = 200_000;
+
 /// Why the log directories cannot be used at all.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
@@ -105,6 +108,23 @@ pub(super) struct Deletion {
     pub(super) path: PathBuf,
 }
 
+/// Replicas that were renamed, until [`Directories::finish_renaming`] flushes their new names. A topic can have thousands, and with a
+/// sync for each, the broker would apply no other metadata for minutes.
+#[derive(Debug, Default)]
+pub(super) struct Renamed {
+    /// The log directories to sync, each with the paths to remove afterwards.
+    by_directory: Vec<(Arc<LogDir>, Vec<PathBuf>)>,
+}
+
+impl Renamed {
+    fn add(&mut self, log_dir: &Arc<LogDir>, to_remove: Option<PathBuf>) {
+        match self.by_directory.iter_mut().find(|(known, _)| Arc::ptr_eq(known, log_dir)) {
+            Some((_, paths)) => paths.extend(to_remove),
+            None => self.by_directory.push((Arc::clone(log_dir), to_remove.into_iter().collect())),
+        }
+    }
+}
+
 /// All log directories.
 #[derive(Debug)]
 pub struct Directories {
@@ -123,6 +143,8 @@ pub struct Directories {
     pub(super) interrupted_moves: Mutex<Vec<(PartitionId, PathBuf)>>,
     /// Where replicas are to be made that are not here yet (KIP-113).
     preferred: Mutex<HashMap<(String, i32), Arc<LogDir>>>,
+    #[cfg(test)]
+    pub(super) syncs_of_renamed: std::sync::atomic::AtomicUsize,
 }
 
 impl Directories {
@@ -138,6 +160,8 @@ impl Directories {
             previous_broker_epoch: -1,
             interrupted_moves: Mutex::default(),
             preferred: Mutex::default(),
+            #[cfg(test)]
+            syncs_of_renamed: Default::default(),
         };
         check_cordons(&options.log_dirs, config::get_string(properties, CORDONED))
             .map_err(OpenError::Cordoned)?;
@@ -343,13 +367,16 @@ impl Directories {
         } else {
             Some(Fate::SetAside)
         };
+        let sync = || path.parent().map_or(Ok(()), directory::sync_names);
         match fate {
             Some(Fate::Remove) => {
                 let path = directory::rename_for_deletion(path, topic, id.index)?;
+                sync()?;
                 self.deletions.lock().push(Deletion { due_ms: 0, path });
             }
             Some(Fate::SetAside) => {
                 let to = directory::set_aside(path, topic, id.index)?;
+                sync()?;
                 tracing::warn!(from = %path.display(), to = %to.display(), "moved aside files that do not belong to any replica; delete them when you no longer need them");
             }
             Some(Fate::Serve) | None => {
@@ -363,10 +390,13 @@ impl Directories {
         Ok(())
     }
 
-    /// Notes renamed files or directories for removal: readers that began before may still be sending them.
+    /// Notes renamed files for removal: readers that began before may still be sending them.
     pub fn delete_later(&self, shared: &ReplicaShared, delay_ms: u64, paths: Vec<PathBuf>) {
+        let mut deletions = self.deletions.lock();
+        // Readers do not need the delay: they have opened the file already.
+        let delay_ms = if deletions.len() + paths.len() > DELAYED_FILES_MAX { 0 } else { delay_ms };
         let due_ms = shared.grant.clock().monotonic_ms().saturating_add(delay_ms);
-        self.deletions.lock().extend(paths.into_iter().map(|path| Deletion { due_ms, path }));
+        deletions.extend(paths.into_iter().map(|path| Deletion { due_ms, path }));
     }
 
     /// Takes out what is due.
@@ -453,13 +483,14 @@ impl Directories {
     }
 
     /// Renames the directory of a replica that nobody knows. The broker does not serve it, but people can find it.
-    pub fn set_aside(id: PartitionId, stray: &Loaded) {
+    pub(super) fn set_aside(id: PartitionId, stray: &Loaded, renamed: &mut Renamed) {
         let (topic, log_dir) = (stray.topic.as_str(), &stray.log_dir);
         log_dir.partitions.fetch_sub(1, Ordering::Relaxed);
         log_dir.stale_names.lock().insert(topic, id.index);
         let Some(path) = Self::place_of(topic, id, log_dir) else { return };
         match directory::set_aside(&path, topic, id.index) {
             Ok(to) => {
+                renamed.add(log_dir, None);
                 tracing::warn!(topic, partition = id.index, topic_id = %id.topic_id, to = %to.display(),
                     "this node should no longer have the replica: its topic was deleted, or it was moved, while the node was down. \
                      Its files were moved aside; delete them when you no longer need them");
@@ -472,15 +503,14 @@ impl Directories {
 
     /// Renames the replica's directory, so that its name is free immediately, and marks it for deletion. This also works without a
     /// log, if the log could not be used but its directory may exist.
-    pub fn delete(
-        &self,
-        shared: &ReplicaShared,
+    pub(super) fn delete(
         topic: &str,
         id: PartitionId,
         log: Option<Log>,
-        log_dir: &LogDir,
+        log_dir: &Arc<LogDir>,
+        renamed: &mut Renamed,
     ) {
-        let renamed = match log {
+        let new_path = match log {
             // By now somebody may have put something else there.
             Some(log) if Self::place_of(topic, id, log_dir).is_none() => {
                 let path = log.directory().display();
@@ -495,12 +525,29 @@ impl Directories {
         };
         log_dir.partitions.fetch_sub(1, Ordering::Relaxed);
         log_dir.stale_names.lock().insert(topic, id.index);
-        match renamed {
-            Ok(path) => self.delete_later(shared, shared.options.delete_delay_ms, vec![path]),
+        match new_path {
+            Ok(path) => renamed.add(log_dir, Some(path)),
             Err(error) => {
                 tracing::error!(topic, partition = id.index, %error, "cannot rename the directory of a removed replica");
                 log_dir.note(&error);
             }
+        }
+    }
+
+    /// Flushes the new names, with one sync for each log directory. Only then are the deleted replicas due for removal: otherwise, a
+    /// crash could bring one back under its old name without some of its files.
+    pub(super) fn finish_renaming(&self, shared: &ReplicaShared, renamed: &mut Renamed) {
+        for (log_dir, paths) in renamed.by_directory.drain(..) {
+            #[cfg(test)]
+            self.syncs_of_renamed.fetch_add(1, Ordering::Relaxed);
+            if let Err(error) = directory::sync_names(log_dir.path()) {
+                tracing::error!(directory = %log_dir.path().display(), %error,
+                    "cannot flush the names of removed replicas; their files stay until the node restarts");
+                log_dir.note(&error);
+                continue;
+            }
+            let due_ms = shared.grant.clock().monotonic_ms().saturating_add(shared.options.delete_delay_ms);
+            self.deletions.lock().extend(paths.into_iter().map(|path| Deletion { due_ms, path }));
         }
     }
 }

@@ -13,7 +13,7 @@ use ottla_proto::metadata::ResourceType;
 use ottla_replica::on_disk::Fate;
 use uuid::Uuid;
 
-use super::directories::{CORDONED, Damaged, Directories, Loaded};
+use super::directories::{CORDONED, Damaged, Directories, Loaded, Renamed};
 use super::loading::open_cut;
 use super::manager::{ReplicaManager, TopicReplicas};
 use super::partition::{Partition, Removed};
@@ -31,18 +31,23 @@ impl ReplicaManager {
         self.tell_store_of_cluster(new);
         let changes = Changes::between(&old, new, delta.filter(|_| *has_applied));
         let is_first = !std::mem::replace(&mut *has_applied, true);
+        let mut renamed = Renamed::default();
         if is_first {
             // Before anything is made: a stray may lie where a new replica of the same name is to be.
-            self.sort_out_found(new);
+            self.sort_out_found(new, &mut renamed);
         }
         for id in &changes.removed_topics {
-            self.remove_topic(*id);
+            self.remove_topic(*id, &mut renamed);
         }
+        // Before new replicas take these names: a crash must not bring an old one back in the place of a new one.
+        self.directories.finish_renaming(&self.shared, &mut renamed);
         for id in &changes.changed_topics {
             if let Some(topic) = new.topic_by_id((*id).into()) {
-                self.apply_topic(new, *id, topic, changes.configs.is_some());
+                self.apply_topic(new, *id, topic, changes.configs.is_some(), &mut renamed);
             }
         }
+        // These have moved to other brokers. Their partitions still exist, so only a later image can use their names.
+        self.directories.finish_renaming(&self.shared, &mut renamed);
         if let Some(configs) = &changes.configs {
             self.apply_configs(new, configs);
             self.tell_cleanup(has_applied.then_some(&*old), new);
@@ -67,7 +72,14 @@ impl ReplicaManager {
         unfenced(new).chain(removed.with_a_lease(now_ms)).filter(|id| *id != own).collect()
     }
 
-    fn apply_topic(&self, image: &MetadataImage, id: Uuid, topic: &TopicImage, configs_changed: bool) {
+    fn apply_topic(
+        &self,
+        image: &MetadataImage,
+        id: Uuid,
+        topic: &TopicImage,
+        configs_changed: bool,
+        renamed: &mut Renamed,
+    ) {
         let known = self.topic_by_id(id);
         let own = self.shared.options.broker_id;
         let mut partitions = known.as_ref().map_or_else(HashMap::new, |known| known.partitions.clone());
@@ -77,7 +89,7 @@ impl ReplicaManager {
             let is_here = partition.replicas.iter().any(|replica| replica.0 == own);
             if !is_here {
                 if let Some(removed) = partitions.remove(&index) {
-                    self.delete(&removed);
+                    Self::delete(&removed, renamed);
                 }
                 continue;
             }
@@ -265,7 +277,7 @@ impl ReplicaManager {
         }
     }
 
-    fn remove_topic(&self, id: Uuid) {
+    fn remove_topic(&self, id: Uuid, renamed: &mut Renamed) {
         let removed = {
             let mut topics = self.topics.write();
             let removed = topics.by_id.remove(&id);
@@ -277,23 +289,23 @@ impl ReplicaManager {
             removed
         };
         for partition in removed.iter().flat_map(|topic| topic.partitions.values()) {
-            self.delete(partition);
+            Self::delete(partition, renamed);
         }
     }
 
     /// The replica goes: its directory is renamed at once and removed after `log.segment.delete.delay.ms`.
-    fn delete(&self, partition: &Partition) {
+    fn delete(partition: &Partition, renamed: &mut Renamed) {
         let Removed { log, log_dir, leaving } = partition.remove();
         let log = log.map(|log| *log);
-        self.directories.delete(&self.shared, partition.topic(), partition.id(), log, &log_dir);
+        Directories::delete(partition.topic(), partition.id(), log, &log_dir, renamed);
         if let Some((log, log_dir)) = leaving {
-            self.directories.delete(&self.shared, partition.topic(), partition.id(), Some(*log), &log_dir);
+            Directories::delete(partition.topic(), partition.id(), Some(*log), &log_dir, renamed);
         }
     }
 
     /// With the first image: what it does not give this broker belongs to topics that were deleted, or moved, while this broker
     /// was down. It is never served, and, as with Kafka, never removed: who deleted the topic may have meant another cluster's.
-    fn sort_out_found(&self, image: &MetadataImage) {
+    fn sort_out_found(&self, image: &MetadataImage, renamed: &mut Renamed) {
         let own = self.shared.options.broker_id;
         let topic_of = |id: &PartitionId| {
             let partition = image.partition(id.topic_id.into(), id.index)?;
@@ -306,9 +318,9 @@ impl ReplicaManager {
                 let Loaded { topic, log, log_dir, .. } = loaded;
                 tracing::warn!(topic, partition = id.index, directory = %log_dir.path().display(),
                     "the replica is in two directories because a move was interrupted; removing the redundant copy");
-                self.directories.delete(&self.shared, &topic, id, log.map(|log| *log), &log_dir);
+                Directories::delete(&topic, id, log.map(|log| *log), &log_dir, renamed);
             } else {
-                Directories::set_aside(id, &loaded);
+                Directories::set_aside(id, &loaded, renamed);
             }
         }
     }
@@ -335,13 +347,14 @@ enum ChangedConfigs {
 
 impl ChangedConfigs {
     fn of(delta: &MetadataDelta) -> Option<Self> {
-        if delta.configs.is_empty() {
-            return None;
+        let of_kind =
+            |kind: ResourceType| delta.configs.iter().filter(move |one| one.kind == i32::from(kind));
+        // Both hold properties of brokers, which are the defaults of topics. No rule depends on the settings of a group.
+        if of_kind(ResourceType::Broker).chain(of_kind(ResourceType::Beginning)).next().is_some() {
+            return Some(Self::All);
         }
-        let topic = i32::from(ResourceType::Topic);
-        let names =
-            delta.configs.iter().map(|resource| (resource.kind == topic).then(|| resource.name.clone()));
-        Some(names.collect::<Option<_>>().map_or(Self::All, Self::Topics))
+        let names: Vec<String> = of_kind(ResourceType::Topic).map(|one| one.name.clone()).collect();
+        (!names.is_empty()).then_some(Self::Topics(names))
     }
 }
 
@@ -364,6 +377,27 @@ impl Changes {
             changed_topics: now.into_iter().collect(),
             configs: Some(ChangedConfigs::All),
             brokers_changed: true,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_metadata::image::ConfigResource;
+
+    use super::*;
+
+    #[test]
+    fn only_properties_of_brokers_change_the_rules_of_all_topics() {
+        let changed = |kinds: &[ResourceType]| {
+            let configs = kinds.iter().map(|kind| ConfigResource::new(*kind, "1")).collect();
+            ChangedConfigs::of(&MetadataDelta { configs, ..Default::default() })
+        };
+        assert!(changed(&[ResourceType::Group, ResourceType::ClientMetrics, ResourceType::Tier]).is_none());
+        let of_topic = changed(&[ResourceType::Group, ResourceType::Topic]);
+        assert!(matches!(of_topic, Some(ChangedConfigs::Topics(names)) if names == ["1"]));
+        for kind in [ResourceType::Broker, ResourceType::Beginning] {
+            assert!(matches!(changed(&[ResourceType::Topic, kind]), Some(ChangedConfigs::All)));
         }
     }
 }

@@ -72,7 +72,9 @@ pub use options::ReplicaOptions;
 pub use ottla_log::ReadSlice;
 pub use ottla_tier_store::{Operation, TierStore};
 pub use partition::Partition;
-pub use read::{FetchResult, FetchingReplica, FoundOffset, Isolation, OffsetQuery, PartitionView};
+pub use read::{
+    FetchResult, FetchingReplica, FoundOffset, Isolation, OffsetQuery, OffsetSearch, PartitionView,
+};
 pub use sessions::{FetchAnswer, FetchRequest, FetchSessions, Permits};
 pub use shared::{LogDir, PartitionId, ReplicaCounters, ReplicaShared};
 pub use traffic::PartitionTraffic;

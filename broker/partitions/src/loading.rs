@@ -20,6 +20,9 @@ use super::rules::Rules;
 use super::shared::{LogDir, PartitionId};
 use super::upkeep::Checkpointed;
 
+/// When a thread has loaded this many more producers, its earlier logs forget what is now beyond their share.
+const PRODUCERS_BETWEEN_CHECKS: usize = 100_000;
+
 /// How far the start has come with the logs; its text is for people.
 #[derive(Debug, Default)]
 pub struct Recovery {
@@ -231,14 +234,21 @@ pub(super) fn load_all(
     // Settings of topics are not known before the image is; they come with it.
     let config = Rules::of(&MetadataImage::default(), properties, -1, "").log_config();
     let work = |queue: &Mutex<Vec<Candidate>>, log_dir: &Arc<LogDir>| {
-        let mut found = Vec::new();
+        let mut found: Vec<(PartitionId, Loaded)> = Vec::new();
+        let mut producers = 0;
         loop {
             let Some(next) = queue.lock().pop() else { return found };
             let id = next.id;
             let opened =
                 Log::open_with_progress(&next.path, Arc::clone(&config), next.options, &recovery.bytes);
             recovery.logs_open.fetch_add(1, Ordering::Relaxed);
+            producers += opened.as_ref().map_or(0, |(log, _)| log.producers().len());
             found.push((id, loaded(next, opened, log_dir)));
+            if producers >= PRODUCERS_BETWEEN_CHECKS {
+                producers = 0;
+                let logs = found.iter_mut().filter_map(|(_, loaded)| loaded.log.as_deref_mut());
+                logs.for_each(Log::forget_surplus_producers);
+            }
         }
     };
     let queues: Vec<_> = directories

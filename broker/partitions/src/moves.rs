@@ -18,7 +18,7 @@ use ottla_wire::error_code::ErrorCode;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::directories::Directories;
+use super::directories::{Directories, Renamed};
 use super::follow::{History, cut_for};
 use super::manager::ReplicaManager;
 use super::partition::{Partition, State};
@@ -233,7 +233,9 @@ impl Partition {
     fn leave(&self, directories: &Directories) {
         let mut state = self.lock();
         if let Some((log, log_dir)) = state.leaving.take() {
-            directories.delete(&self.shared, self.topic(), self.id(), Some(*log), &log_dir);
+            let mut renamed = Renamed::default();
+            Directories::delete(self.topic(), self.id(), Some(*log), &log_dir, &mut renamed);
+            directories.finish_renaming(&self.shared, &mut renamed);
         }
     }
 

@@ -13,7 +13,7 @@ use arc_swap::ArcSwap;
 use ottla_coordinator::transaction::ended::WrittenEnds;
 use ottla_coordinator::transaction::verification::Verifications;
 use ottla_link::Clock;
-use ottla_log::{Log, LogError};
+use ottla_log::{Log, LogError, Remembered};
 use ottla_metadata::image::PartitionImage;
 use ottla_proto::tier::Recovered;
 use ottla_replica::{Assignment, Effect, Effects, Input, PartitionMachine, Rivals};
@@ -83,6 +83,8 @@ pub struct State {
     pub(super) interests: Vec<InterestEntry>,
     /// Transactions that the coordinator is asked about.
     pub(super) verifications: Verifications,
+    /// Their weight.
+    pub(super) counted_verifications: Remembered,
     /// Transactions that markers have ended.
     pub(super) ends: WrittenEnds,
     /// Batches that idempotent producers have to send again.
@@ -161,6 +163,7 @@ impl Partition {
             low_watermark_waits: Vec::new(),
             interests: Vec::new(),
             verifications: Verifications::default(),
+            counted_verifications: Remembered::new(&super::transactions::VERIFICATIONS),
             ends: WrittenEnds::default(),
             refused: RefusedBatches::default(),
             end_seen: -1,
@@ -239,6 +242,11 @@ impl Partition {
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock()
+    }
+
+    /// For work that can be left for the next time.
+    pub(super) fn try_lock(&self) -> Option<MutexGuard<'_, State>> {
+        self.state.try_lock()
     }
 
     /// Runs work under the lock, and then wakes those whom it names.

@@ -1,5 +1,6 @@
 //! Reads from a partition: Fetch, ListOffsets, OffsetForLeaderEpoch, and the state for describe requests.
 
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 
 use ottla_log::{Found, Log, LogError, ReadSlice, TimeQuery, Timed};
@@ -83,6 +84,8 @@ pub struct FetchResult {
     pub preferred_read_replica: i32,
     /// The throttle of replication holds its records back: it is to be looked at again.
     pub is_throttled: bool,
+    /// The reader may see records at its offset, whether or not they fit into this answer.
+    pub has_records: bool,
     /// With an error about leadership: the leader and its epoch, -1 where not known.
     pub current_leader: Option<(i32, i32)>,
 }
@@ -101,6 +104,7 @@ impl FetchResult {
             diverging: None,
             preferred_read_replica: -1,
             is_throttled: false,
+            has_records: false,
             current_leader: None,
         }
     }
@@ -129,6 +133,30 @@ pub enum OffsetQuery {
     MaxTimestamp,
     /// The first record at or after a time, in milliseconds since 1970.
     AtOrAfter(i64),
+}
+
+/// A ListOffsets question about one partition, and how far the search has come. If timestamps do not rise, a search by time may have to
+/// go over a whole segment, so it goes step by step.
+#[derive(Debug, Clone, Copy)]
+pub struct OffsetSearch {
+    query: OffsetQuery,
+    isolation: Option<Isolation>,
+    current_leader_epoch: i32,
+    allow_follower: bool,
+    /// The record is not before this offset.
+    from: i64,
+}
+
+impl OffsetSearch {
+    /// `isolation` none: a follower, which sees the whole log.
+    pub fn new(query: OffsetQuery, isolation: Option<Isolation>, current_leader_epoch: i32) -> Self {
+        Self { query, isolation, current_leader_epoch, allow_follower: false, from: 0 }
+    }
+
+    /// For tools that inspect replicas: a follower answers too, and records count before they are committed.
+    pub fn of_replica(query: OffsetQuery, current_leader_epoch: i32) -> Self {
+        Self { allow_follower: true, ..Self::new(query, None, current_leader_epoch) }
+    }
 }
 
 /// A found offset. All -1: there is none.
@@ -194,7 +222,7 @@ impl Partition {
     /// Reads for a consumer or a follower; a follower's fetch also says how far it is.
     pub fn fetch(&self, fetch: &FetchPartition) -> FetchResult {
         let mut fetch = *fetch;
-        let result = loop {
+        let mut result = loop {
             let mut place = None;
             let result = self.locked(|state, wakes| self.fetch_locked(state, &fetch, &mut place, wakes));
             let result = result.unwrap_or_else(|refused| *refused);
@@ -207,6 +235,11 @@ impl Partition {
         // A follower is told where to start over; a consumer asks for that by itself.
         if result.error == ErrorCode::OffsetOutOfRange && fetch.replica.is_none() {
             return FetchResult::refused(ErrorCode::OffsetOutOfRange);
+        }
+        if let (Some(slice), Some(aborted)) = (&result.slice, &mut result.aborted)
+            && slice.drop_unrelated(aborted).is_err()
+        {
+            return FetchResult::refused(ErrorCode::KafkaStorageError);
         }
         result
     }
@@ -274,7 +307,8 @@ impl Partition {
             result.preferred_read_replica = fetch.preferred_read_replica;
             return Ok(result);
         }
-        if fetch.offset >= end || (fetch.bytes_max == 0 && !fetch.at_least_one_batch) {
+        result.has_records = fetch.offset < end;
+        if !result.has_records || (fetch.bytes_max == 0 && !fetch.at_least_one_batch) {
             result.aborted = (fetch.isolation == Isolation::ReadCommitted).then(Vec::new);
             return Ok(result);
         }
@@ -330,7 +364,10 @@ impl Partition {
             Ok(slice) => {
                 if fetch.isolation == Isolation::ReadCommitted && fetch.replica.is_none() {
                     // Not to know what was aborted is no reason to say that nothing was.
-                    let aborted = log.aborted_transactions(fetch.offset, slice.next_offset_max.min(end));
+                    let aborted = match slice.length {
+                        0 => Ok(Vec::new()),
+                        _ => log.aborted_transactions(fetch.offset, slice.next_offset_max.min(end)),
+                    };
                     let aborted = match aborted {
                         Ok(aborted) => aborted,
                         Err(error) => return Err(self.unreadable(state, &error, wakes)),
@@ -432,87 +469,85 @@ impl Partition {
         isolation: Option<Isolation>,
         current_leader_epoch: i32,
     ) -> Result<FoundOffset, ErrorCode> {
-        self.find_offset(query, isolation, current_leader_epoch, false)
+        self.search_offset(OffsetSearch::new(query, isolation, current_leader_epoch), &mut || {})
     }
 
-    /// ListOffsets for tools that inspect replicas: a follower answers too, and records count before they are committed.
-    pub fn list_replica_offset(
+    /// The same, for callers that others wait for. It calls `between` between the steps of a long search, without the partition's lock.
+    pub fn search_offset(
         &self,
-        query: OffsetQuery,
-        current_leader_epoch: i32,
+        mut search: OffsetSearch,
+        between: &mut dyn FnMut(),
     ) -> Result<FoundOffset, ErrorCode> {
-        self.find_offset(query, None, current_leader_epoch, true)
-    }
-
-    fn find_offset(
-        &self,
-        query: OffsetQuery,
-        isolation: Option<Isolation>,
-        current_leader_epoch: i32,
-        allow_follower: bool,
-    ) -> Result<FoundOffset, ErrorCode> {
-        let mut from = 0;
         loop {
-            let state = self.lock();
-            self.check_reader(&state, current_leader_epoch, allow_follower)?;
-            let (log, tier) =
-                (state.log.as_deref().ok_or(ErrorCode::KafkaStorageError)?, state.tier.as_deref());
-            let reach = self.reach(&state, log, isolation);
-            let at = |offset: Option<i64>| {
-                let leader_epoch = offset.and_then(|offset| log.epoch_for_offset(offset)).unwrap_or(-1);
-                Ok(FoundOffset { timestamp: -1, offset: offset.unwrap_or(-1), leader_epoch })
-            };
-            let time = match (query, tier) {
-                (OffsetQuery::Latest, _) => {
-                    let leader_epoch = state.machine.leader_epoch();
-                    let latest = FoundOffset { timestamp: -1, offset: reach.end_offset, leader_epoch };
-                    return reach.is_known.map(|()| latest);
-                }
-                (OffsetQuery::Earliest, Some(tier)) => return tier.earliest(log),
-                (OffsetQuery::Earliest | OffsetQuery::EarliestLocal, _) => {
-                    return at(Some(log.log_start_offset()));
-                }
-                (OffsetQuery::LatestTiered, _) => return at(tier.and_then(ReplicaTier::latest_tiered)),
-                (OffsetQuery::EarliestPendingUpload, _) => {
-                    return at(tier.and_then(ReplicaTier::earliest_pending));
-                }
-                (OffsetQuery::MaxTimestamp, _) => TimeQuery::Newest,
-                (OffsetQuery::AtOrAfter(timestamp), _) => TimeQuery::AtOrAfter(timestamp),
-            };
-            if let (TimeQuery::AtOrAfter(timestamp), Some(tier)) = (time, tier)
-                && let Some(place) = tier.place_of_time(self, log, timestamp, from)?
-            {
-                drop(state);
-                match self.search_tiered(place, timestamp)? {
-                    Searched::Here(found) if found.offset < reach.end_offset => return Ok(found),
-                    Searched::Here(_) => return reach.is_known.map(|()| FoundOffset::NONE),
-                    Searched::NotBefore(offset) => from = offset,
-                }
-                continue;
+            match self.search_step(search)? {
+                Break(found) => return Ok(found),
+                Continue(rest) => search = rest,
             }
-            let timed = log.timed_batch(time, from).map_err(|error| error.code())?;
+            between();
+        }
+    }
+
+    /// One step of a search: a limited number of headers and at most one batch, or one chunk of tiered storage.
+    pub fn search_step(
+        &self,
+        search: OffsetSearch,
+    ) -> Result<ControlFlow<FoundOffset, OffsetSearch>, ErrorCode> {
+        let OffsetSearch { query, isolation, current_leader_epoch, allow_follower, from } = search;
+        let go_on = |from| Ok(Continue(OffsetSearch { from, ..search }));
+        let state = self.lock();
+        self.check_reader(&state, current_leader_epoch, allow_follower)?;
+        let (log, tier) = (state.log.as_deref().ok_or(ErrorCode::KafkaStorageError)?, state.tier.as_deref());
+        let reach = self.reach(&state, log, isolation);
+        let at = |offset: Option<i64>| {
+            let leader_epoch = offset.and_then(|offset| log.epoch_for_offset(offset)).unwrap_or(-1);
+            Ok(Break(FoundOffset { timestamp: -1, offset: offset.unwrap_or(-1), leader_epoch }))
+        };
+        let time = match (query, tier) {
+            (OffsetQuery::Latest, _) => {
+                let leader_epoch = state.machine.leader_epoch();
+                let latest = FoundOffset { timestamp: -1, offset: reach.end_offset, leader_epoch };
+                return reach.is_known.map(|()| Break(latest));
+            }
+            (OffsetQuery::Earliest, Some(tier)) => return tier.earliest(log).map(Break),
+            (OffsetQuery::Earliest | OffsetQuery::EarliestLocal, _) => {
+                return at(Some(log.log_start_offset()));
+            }
+            (OffsetQuery::LatestTiered, _) => return at(tier.and_then(ReplicaTier::latest_tiered)),
+            (OffsetQuery::EarliestPendingUpload, _) => {
+                return at(tier.and_then(ReplicaTier::earliest_pending));
+            }
+            (OffsetQuery::MaxTimestamp, _) => TimeQuery::Newest,
+            (OffsetQuery::AtOrAfter(timestamp), _) => TimeQuery::AtOrAfter(timestamp),
+        };
+        if let (TimeQuery::AtOrAfter(timestamp), Some(tier)) = (time, tier)
+            && let Some(place) = tier.place_of_time(self, log, timestamp, from)?
+        {
             drop(state);
-            let batch = match timed {
-                Timed::Batch(batch) => batch,
-                Timed::NothingBefore(offset) => {
-                    from = offset;
-                    continue;
-                }
-                Timed::Nothing => return reach.is_known.map(|()| FoundOffset::NONE),
+            return match self.search_tiered(place, timestamp)? {
+                Searched::Here(found) if found.offset < reach.end_offset => Ok(Break(found)),
+                Searched::Here(_) => reach.is_known.map(|()| Break(FoundOffset::NONE)),
+                Searched::NotBefore(offset) => go_on(offset),
             };
-            // Reading a batch can take long, so the partition is not locked meanwhile.
-            let found = batch.first_record().map_err(|error| {
-                // If this broker has lost its leadership meanwhile, it may have cut the file.
-                let role = self.check_reader(&self.lock(), current_leader_epoch, allow_follower);
-                role.err().unwrap_or(error.code())
-            })?;
-            match found {
-                Some(Found { timestamp, offset, leader_epoch }) if offset < reach.end_offset => {
-                    return Ok(FoundOffset { timestamp, offset, leader_epoch });
-                }
-                None => from = batch.next_offset(),
-                Some(_) => return reach.is_known.map(|()| FoundOffset::NONE),
+        }
+        let timed = log.timed_batch(time, from).map_err(|error| error.code())?;
+        drop(state);
+        let batch = match timed {
+            Timed::Batch(batch) => batch,
+            Timed::NothingBefore(offset) => return go_on(offset),
+            Timed::Nothing => return reach.is_known.map(|()| Break(FoundOffset::NONE)),
+        };
+        // Reading a batch can take long, so the partition is not locked meanwhile.
+        let found = batch.first_record().map_err(|error| {
+            // If this broker has lost its leadership meanwhile, it may have cut the file.
+            let role = self.check_reader(&self.lock(), current_leader_epoch, allow_follower);
+            role.err().unwrap_or(error.code())
+        })?;
+        match found {
+            Some(Found { timestamp, offset, leader_epoch }) if offset < reach.end_offset => {
+                Ok(Break(FoundOffset { timestamp, offset, leader_epoch }))
             }
+            None => go_on(batch.next_offset()),
+            Some(_) => reach.is_known.map(|()| Break(FoundOffset::NONE)),
         }
     }
 

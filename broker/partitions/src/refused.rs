@@ -35,6 +35,12 @@ impl RefusedBatches {
         self.0.is_empty()
     }
 
+    /// Frees the memory of refusals that no longer have an effect.
+    pub(super) fn expire(&mut self, now_ms: u64) {
+        self.0.retain(|_, refused| now_ms < refused.until_ms);
+        self.0.shrink_to_fit();
+    }
+
     /// The error for a batch that follows a refused one.
     pub(super) fn error_for(&self, records: &[u8], now_ms: u64) -> Option<ErrorCode> {
         let header = of_producer(records)?;
@@ -100,6 +106,16 @@ mod tests {
         let mut builder = BatchBuilder::new(options);
         builder.add(0, None, Some(b"value"), &[]).unwrap();
         builder.finish().unwrap().to_vec()
+    }
+
+    #[test]
+    fn old_refusals_take_no_memory() {
+        let mut refused = RefusedBatches::default();
+        refused.note(&batch(0, 5), Some(ErrorCode::NotLeaderOrFollower), 0);
+        refused.expire(KEPT_MS - 1);
+        assert!(!refused.is_empty());
+        refused.expire(KEPT_MS);
+        assert_eq!(refused.0.capacity(), 0);
     }
 
     #[test]

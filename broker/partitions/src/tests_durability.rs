@@ -121,8 +121,9 @@ fn a_follower_tells_its_log_end_only_to_tools_that_inspect_replicas() {
     led(&manager, &[1], 1, 5).append_as_leader(batch(), 1, Clock::wall_ms()).unwrap();
     let follower = led(&manager, &[2], 2, 6);
     let latest = crate::OffsetQuery::Latest;
-    assert_eq!(follower.list_replica_offset(latest, -1).unwrap().offset, 1);
-    assert!(follower.list_replica_offset(latest, 5).is_err());
+    let inspect = |epoch| follower.search_offset(OffsetSearch::of_replica(latest, epoch), &mut || {});
+    assert_eq!(inspect(-1).unwrap().offset, 1);
+    assert!(inspect(5).is_err());
     assert!(follower.list_offset(latest, None, -1).is_err());
 }
 

@@ -2,14 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use ottla_link::{Clock, Grant};
 use ottla_metadata::image::{LogIndex, MetadataDelta, MetadataImage};
 use ottla_proto::metadata::metadata_record::Record;
-use ottla_proto::metadata::{ConfigRecord, MetadataRecord, ResourceType, UnregisterBrokerRecord};
+use ottla_proto::metadata::{
+    ConfigRecord, MetadataRecord, PartitionRecord, ResourceType, UnregisterBrokerRecord,
+};
 use ottla_replica::{Assignment, Input, Rivals};
-use ottla_test_images::{TOPIC, image, partition_record};
+use ottla_test_images::{TOPIC, image, image_of, partition_record};
 use ottla_wire::records::{BatchBuilder, BatchOptions};
 
 use super::*;
@@ -137,4 +140,48 @@ fn a_replica_that_is_taking_over_accepts_a_write() {
         drop(state);
         assert_eq!(writer.join().unwrap().unwrap().base_offset, 0);
     });
+}
+
+/// No other metadata is applied meanwhile, and coordinators do not answer while the metadata is old.
+#[test]
+fn replicas_that_go_together_share_one_sync_of_their_log_directory() {
+    let node = Node::new(&image(1, 20, 1, (5, 0), &[1]));
+    let directories = node.manager.directories();
+    let syncs_and_removals =
+        || (directories.syncs_of_renamed.swap(0, Ordering::Relaxed), directories.take_due(u64::MAX).len());
+    assert_eq!(syncs_and_removals(), (0, 0));
+    let moved = |partition| {
+        Record::Partition(PartitionRecord {
+            partition,
+            replicas: vec![2],
+            ..partition_record(2, (6, 1), &[2])
+        })
+    };
+    node.hears((10..20).map(moved).collect());
+    assert_eq!(syncs_and_removals(), (1, 10));
+    node.append();
+    node.manager.apply_image(&image_of(8, 1, 20, 1, (0, 0), &[1]), None);
+    assert_eq!(syncs_and_removals(), (1, 10));
+    assert_eq!(node.append().base_offset, 0, "the new topic of the same name is empty");
+}
+
+/// One request can search gigabytes, and other clients wait for their turn.
+#[test]
+fn a_search_by_time_can_pause_inside_a_partition() {
+    const BATCHES: i64 = 25_000;
+    let node = Node::new(&image(1, 1, 1, (5, 0), &[1]));
+    let partition = node.partition();
+    for offset in 0..=BATCHES {
+        // The time index has no entries for timestamps that stay the same.
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.add(5 + offset / BATCHES, None, None, &[]).unwrap();
+        partition.append_as_leader(builder.finish().unwrap(), 1, 5).unwrap();
+    }
+    let mut pauses = 0;
+    let mut pause = || {
+        assert!(partition.try_lock().is_some());
+        pauses += 1;
+    };
+    let found = partition.search_offset(OffsetSearch::new(OffsetQuery::AtOrAfter(6), None, -1), &mut pause);
+    assert_eq!((found.unwrap().offset, pauses), (BATCHES, 2));
 }

@@ -267,3 +267,72 @@ fn readers_of_committed_records_are_told_when_it_is_not_known_what_was_aborted()
     let read = node.partition.fetch(&fetch);
     assert_eq!((read.error, read.aborted), (ErrorCode::KafkaStorageError, None));
 }
+
+#[test]
+fn a_fetch_does_not_list_the_many_aborted_transactions_that_have_no_record_in_it() {
+    let node = node();
+    for producer_id in 0..100 {
+        let options = BatchOptions {
+            producer_id,
+            producer_epoch: 0,
+            base_sequence: 0,
+            transactional: true,
+            ..Default::default()
+        };
+        let mut builder = BatchBuilder::new(options);
+        builder.add(Clock::wall_ms(), None, Some(b"value"), &[]).unwrap();
+        let standing = node.partition.transaction_standing(ID, producer_id, 0, None, 1);
+        let Ok(Standing::Ask(guard)) = standing else { panic!("nothing is asked") };
+        let now_ms = Clock::wall_ms();
+        let request = ClientRequest { acks: -1, version: 12, verified: Some(guard), now_ms, has_turn: false };
+        assert!(node.partition.append_of_client(builder.finish().unwrap(), &request, None).is_ok());
+    }
+    for producer_id in 0..100 {
+        node.end(EndMarker { producer_id, ..marker(0, false, false) }).unwrap();
+    }
+    let aborted = |offset, bytes_max, at_least_one_batch| {
+        let fetch = FetchPartition {
+            offset,
+            bytes_max,
+            current_leader_epoch: -1,
+            last_fetched_epoch: -1,
+            log_start_offset: -1,
+            isolation: Isolation::ReadCommitted,
+            replica: None,
+            is_eligible: false,
+            allow_follower: false,
+            preferred_read_replica: -1,
+            at_least_one_batch,
+        };
+        node.partition.fetch(&fetch).aborted.unwrap()
+    };
+    assert_eq!(aborted(90, 1, true), [(90, 90)], "a record");
+    assert_eq!(aborted(110, 1, true), [(10, 10)], "a marker");
+    assert!(aborted(90, 1, false).is_empty(), "no batch fits");
+    assert_eq!(aborted(0, 1 << 20, true).len(), 100);
+}
+
+#[test]
+fn long_transactional_ids_and_made_up_producer_ids_do_not_pile_up() {
+    let node = node();
+    let id = "x".repeat(8_192);
+    for producer_id in 0..1_000 {
+        node.partition.note_holder(producer_id, &id, 1);
+    }
+    assert!(node.partition.lock().verifications.weight() <= 50_000);
+    for producer_id in 0..60_000 {
+        assert!(node.partition.transaction_standing(ID, producer_id, 0, None, 1).is_ok());
+    }
+    assert!(node.partition.lock().verifications.weight() <= 50_001);
+}
+
+#[test]
+fn only_a_limited_number_of_deleted_files_wait_for_their_delay() {
+    let node = node();
+    let delete = |count| {
+        let paths = vec![std::path::PathBuf::new(); count];
+        node.manager.directories().delete_later(node.manager.shared(), u64::MAX, paths);
+        node.manager.delete_due().len()
+    };
+    assert_eq!((delete(super::directories::DELAYED_FILES_MAX), delete(3)), (0, 3));
+}

@@ -7,7 +7,8 @@
 
 use ottla_coordinator::transaction::ended::End;
 use ottla_coordinator::transaction::verification::{VerificationGuard, Verifications};
-use ottla_log::LogError;
+use ottla_log::{LogError, SharedLimit};
+use ottla_metadata::internal_topics::CONSUMER_OFFSETS;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::records::{BatchHeader, EndTransaction, Marker, end_transaction_marker};
 
@@ -18,6 +19,11 @@ use super::tier::replica::log_start;
 /// Where the attributes of a batch have the bit that says that it is part of a transaction.
 const ATTRIBUTES_LOW_BYTE: usize = 22;
 const TRANSACTIONAL_BIT: u8 = 0x10;
+
+/// The [`Verifications::weight`] of all partitions, and of one. Clients can cause questions about producer ids that they make up.
+pub(super) static VERIFICATIONS: SharedLimit = SharedLimit::new(1_000_000, 50_000);
+/// All users share the partitions of the offsets topic, so these keep enough that a flood does not push out the questions of others.
+const OFFSETS_VERIFICATIONS_MIN: usize = 10_000;
 
 /// What records that are appended have to do with transactions.
 #[derive(Debug, Clone, Copy)]
@@ -125,13 +131,30 @@ impl Partition {
                 return Ok(Standing::Open);
             }
         }
+        self.limit_verifications(&mut state);
         let guard = state.verifications.begin(producer_id, producer_epoch, sequence, now_ms);
         guard.map(Standing::Ask).ok_or_else(|| ProduceRefusal::from(ErrorCode::NotEnoughReplicas))
     }
 
     /// The coordinator said that this producer id is the transactional id's.
     pub fn note_holder(&self, producer_id: i64, transactional_id: &str, now_ms: i64) {
-        self.lock().verifications.hold(producer_id, transactional_id, now_ms);
+        let mut state = self.lock();
+        state.verifications.hold(producer_id, transactional_id, now_ms);
+        self.limit_verifications(&mut state);
+    }
+
+    /// Keeps the verifications within this partition's share of what all partitions may remember.
+    pub(super) fn limit_verifications(&self, state: &mut State) {
+        state.counted_verifications.set(state.verifications.weight());
+        if let Some(share) = state.counted_verifications.exceeded_share() {
+            let is_of_all_users = &**self.topic() == CONSUMER_OFFSETS;
+            state.verifications.limit_to(if is_of_all_users {
+                share.max(OFFSETS_VERIFICATIONS_MIN)
+            } else {
+                share
+            });
+            state.counted_verifications.set(state.verifications.weight());
+        }
     }
 
     /// Whether the answer to a question still counts.

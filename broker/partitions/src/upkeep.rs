@@ -32,6 +32,17 @@ impl Checkpointed {
 }
 
 impl Partition {
+    /// Forgets what clients have left here beyond this partition's share, which shrinks when other partitions remember more. It skips
+    /// a partition that is locked, so that one slow disk does not stop this for all.
+    pub(super) fn forget_surplus(&self, monotonic_ms: u64) {
+        let Some(mut state) = self.try_lock() else { return };
+        if let Some(log) = &mut state.log {
+            log.forget_surplus_producers();
+        }
+        self.limit_verifications(&mut state);
+        state.refused.expire(monotonic_ms);
+    }
+
     /// Lets a log that nobody has appended to since the last call give its files and buffers back.
     pub fn rest_if_idle(&self) {
         let mut state = self.lock();

@@ -18,7 +18,6 @@ use super::{CompactionError, Throttle};
 use crate::batch_reader::BatchReader;
 use crate::error::LogError;
 use crate::segment::Segment;
-use crate::transaction_index::{Aborted, TransactionIndex};
 use crate::{fs, snapshot};
 
 /// Bytes of a key that takes part. Of a longer one every record stays: keeping too much is no loss.
@@ -93,12 +92,7 @@ fn run(
     swap: &mut dyn FnMut(CleanedGroup) -> Result<(), CompactionError>,
 ) -> Result<CompactionReport, CompactionError> {
     let mut report = CompactionReport::default();
-    let mut aborted = Vec::new();
-    for file in &plan.transaction_indexes {
-        let _stay = plan.pass.stay()?;
-        aborted.extend(TransactionIndex::new(file.clone()).read()?);
-    }
-    let mapped_end = fill(plan, map, &aborted, throttle, &mut report)?;
+    let mapped_end = fill(plan, map, throttle, &mut report)?;
     sync_dirty(plan, mapped_end)?;
     let filter = Filter {
         map,
@@ -111,7 +105,7 @@ fn run(
         has_kept_replaced: Cell::default(),
     };
     let first = plan.sources.first().map_or(0, |source| source.base_offset);
-    let mut transactions = Transactions::new(&aborted, first);
+    let mut transactions = Transactions::new(first);
     transactions.keep_markers_for(open_in_snapshots(plan)?);
     for group in groups(plan, mapped_end) {
         report.segments_before += group.len();
@@ -150,7 +144,6 @@ fn open_in_snapshots(plan: &CompactionPlan) -> Result<HashMap<i64, Vec<i64>>, Co
 fn fill(
     plan: &CompactionPlan,
     map: &mut OffsetMap,
-    aborted: &[Aborted],
     throttle: Throttle<'_>,
     report: &mut CompactionReport,
 ) -> Result<i64, CompactionError> {
@@ -160,7 +153,7 @@ fn fill(
         .filter(|offsets| *offsets > 0)
         .sum();
     map.reset(u64::try_from(keys_max).unwrap_or(0));
-    let mut transactions = Transactions::new(aborted, plan.first_dirty);
+    let mut transactions = Transactions::new(plan.first_dirty);
     let mut mapped_end = plan.first_dirty;
     for source in dirty() {
         let file = open(plan, source)?;
@@ -177,6 +170,7 @@ fn fill(
             if header.last_offset() < plan.first_dirty {
                 continue;
             }
+            transactions.prepare(plan, &header)?;
             let full_at = put_all(&header, &reader, plan.first_dirty, map, &mut transactions)?;
             if let Some(offset) = full_at {
                 report.map_was_full = true;
@@ -289,6 +283,7 @@ fn rewrite(
             let end = reader.position() + header.total_length() as u64;
             let is_last = at == last_with_data && end == source.size;
             let bytes = bytes_of(&reader)?;
+            transactions.prepare(plan, &header)?;
             let (left, aborted) = filter
                 .judge(&header, &bytes, is_last, transactions)
                 .map_err(|reason| reader.corrupt(reason))?;

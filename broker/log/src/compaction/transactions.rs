@@ -2,10 +2,17 @@
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet, VecDeque};
+use std::io::ErrorKind;
 
 use ottla_wire::records::{BatchHeader, EndTransaction};
 
-use crate::transaction_index::Aborted;
+use super::CompactionError;
+use super::plan::CompactionPlan;
+use crate::error::LogError;
+use crate::transaction_index::{Aborted, TransactionIndex};
+
+/// A walk reads this many aborted transactions at a time, or up to twice as many. A log can have more than fit into memory.
+const AHEAD_MAX: usize = 1 << 19;
 
 /// An aborted transaction that has begun and not ended at the place of the walk.
 #[derive(Debug)]
@@ -20,6 +27,10 @@ struct Open {
 pub(super) struct Transactions {
     /// Not begun yet, by first offset.
     ahead: VecDeque<Aborted>,
+    /// Where the walk has begun.
+    from: i64,
+    /// The aborted transactions that begin before this offset have been read.
+    read_until: i64,
     aborted: HashMap<i64, Open>,
     /// Producers with data in a transaction that is committed, or not known to be aborted.
     committed: HashSet<i64>,
@@ -28,12 +39,57 @@ pub(super) struct Transactions {
 }
 
 impl Transactions {
-    /// A walk that begins at an offset, over a log with these aborted transactions.
-    pub(super) fn new(aborted: &[Aborted], from: i64) -> Self {
-        let mut ahead: Vec<Aborted> =
-            aborted.iter().filter(|aborted| aborted.last_offset >= from).copied().collect();
-        ahead.sort_by_key(|aborted| (aborted.first_offset, aborted.last_offset));
-        Self { ahead: ahead.into(), ..Self::default() }
+    /// A walk that begins at an offset.
+    pub(super) fn new(from: i64) -> Self {
+        Self { from, read_until: i64::MIN, ..Self::default() }
+    }
+
+    /// To be called before each batch: reads more of the transaction indexes if the batch needs that.
+    pub(super) fn prepare(
+        &mut self,
+        plan: &CompactionPlan,
+        header: &BatchHeader,
+    ) -> Result<(), CompactionError> {
+        while self.read_until <= header.last_offset() && self.read_until < i64::MAX {
+            self.begin_up_to(header.last_offset());
+            self.read_ahead(plan, AHEAD_MAX).map_err(|error| match error {
+                // The index has become shorter, so the log was truncated.
+                CompactionError::Log(LogError::Io { source, .. })
+                    if source.kind() == ErrorKind::UnexpectedEof =>
+                {
+                    CompactionError::Superseded
+                }
+                error => error,
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Reads the aborted transactions that begin next. The indexes list them in the order in which they end.
+    fn read_ahead(&mut self, plan: &CompactionPlan, count: usize) -> Result<(), CompactionError> {
+        let order = |aborted: &Aborted| (aborted.first_offset, aborted.last_offset);
+        let (mut found, mut until) = (Vec::new(), i64::MAX);
+        'indexes: for file in &plan.transaction_indexes {
+            let _stay = plan.pass.stay()?;
+            let index = TransactionIndex::new(file.clone());
+            for aborted in index.read_from(self.from.max(self.read_until))? {
+                let aborted = aborted?;
+                if (self.read_until..until).contains(&aborted.first_offset) {
+                    found.push(aborted);
+                }
+                if found.len() == 2 * count {
+                    until = found.select_nth_unstable_by_key(count - 1, order).1.first_offset + 1;
+                    found.retain(|aborted| aborted.first_offset < until);
+                }
+                // All that end later have begun after this offset.
+                if aborted.last_stable_offset >= until {
+                    break 'indexes;
+                }
+            }
+        }
+        found.sort_unstable_by_key(order);
+        (self.ahead, self.read_until) = (found.into(), until);
+        Ok(())
     }
 
     /// Recovery may begin with any of these snapshots. Then it needs the markers that end what is open there.
@@ -98,5 +154,45 @@ impl Transactions {
             },
         };
         (has_no_data && !is_needed, aborted)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+    use ottla_wire::records::{BatchBuilder, BatchOptions};
+
+    use super::*;
+    use crate::{Log, LogConfig};
+
+    #[test]
+    fn aborted_transactions_are_read_in_parts_and_none_is_missed() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("t-0");
+        let mut log = Log::create(&path, uuid::Uuid::from_u128(7), LogConfig::default(), 0).unwrap();
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.add(5, Some(b"k"), Some(b"v"), &[]).unwrap();
+        log.append_as_leader(&mut BytesMut::from(&builder.finish().unwrap()[..]), 0, 5).unwrap();
+        log.roll().unwrap();
+        log.update_high_watermark(1);
+        // In each of three rounds, ten transactions begin, and then end in the opposite order.
+        let mut begun = Vec::new();
+        for start in [0, 20, 40] {
+            for n in (0..10).rev() {
+                let (first_offset, last_offset) = (start + n, start + 19 - n);
+                let last_stable_offset = if n == 0 { last_offset + 1 } else { start };
+                let aborted = Aborted { producer_id: n, first_offset, last_offset, last_stable_offset };
+                log.segments[usize::from(last_offset > 35)].transactions.push(aborted).unwrap();
+            }
+            begun.extend(start..start + 10);
+        }
+        let plan = log.plan_compaction(None, 5).unwrap().unwrap();
+        let (mut walk, mut read) = (Transactions::new(0), Vec::new());
+        while walk.read_until < i64::MAX {
+            walk.read_ahead(&plan, 2).unwrap();
+            assert!(walk.ahead.len() < 4);
+            read.extend(walk.ahead.iter().map(|aborted| aborted.first_offset));
+        }
+        assert_eq!(read, begun);
     }
 }

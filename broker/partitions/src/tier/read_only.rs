@@ -143,17 +143,12 @@ async fn follow_topics(
             .filter(|topic| topic.error_code != 0)
             .for_each(|topic| warn(&topic.name, &topic.message));
     };
-    if !gone.is_empty() {
-        controller.submit(DeleteTopics { topics: gone }, patience).await?;
+    for topics in gone.chunks(ottla_metadata::decide::RESOURCES_MAX) {
+        controller.submit(DeleteTopics { topics: topics.to_vec() }, patience).await?;
     }
-    if !grown.is_empty() {
-        warn_of(
-            controller
-                .submit(CreatePartitions { validate_only: false, topics: grown }, patience)
-                .await?
-                .reply
-                .topics,
-        );
+    for topics in grown.chunks(ottla_metadata::decide::RESOURCES_MAX) {
+        let command = CreatePartitions { validate_only: false, topics: topics.to_vec() };
+        warn_of(controller.submit(command, patience).await?.reply.topics);
     }
     for topic in theirs.into_values() {
         let command = RestoreTopics { topics: vec![read_only_topic(topic)], ..Default::default() };
