@@ -14,6 +14,7 @@ use ottla_tier::{BatchMarks, CHUNK_BYTES, Chunk, Folder, Footer, Lru, ObjectName
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::courtesy;
 use crate::objects::StoreError;
 use crate::read::Lookup;
 use crate::store::{TierStore, on_disk};
@@ -254,7 +255,7 @@ impl TierStore {
             let marks = chunk.check(&bytes)?;
             let path = directory.join(format!("{:016x}.chunk", rand::random::<u64>()));
             if let Err(error) =
-                std::fs::create_dir_all(&directory).and_then(|()| std::fs::write(&path, &bytes))
+                std::fs::create_dir_all(&directory).and_then(|()| courtesy::write(&path, &bytes))
             {
                 // A full disk needs the room.
                 drop(std::fs::remove_file(&path));

@@ -12,6 +12,7 @@
 //! | `owner` | lets only one cluster change the store |
 //! | `notes` | what a cluster notes about itself, for a recovery |
 //! | `cache` | downloads what readers have asked for, and keeps it |
+//! | `courtesy` | lets other threads go first while a download copies bytes |
 //! | `read` | finds records by offset and by time, without waiting |
 //!
 //! Nothing here runs on the threads that serve clients, except look-ups in the cache (T7). This crate knows no partitions; `ottla-tier`
@@ -19,6 +20,7 @@
 
 mod cache;
 mod clients;
+mod courtesy;
 mod notes;
 mod objects;
 mod options;

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, future, stream};
-use object_store::ObjectStoreExt;
 use object_store::path::Path;
-use ottla_tier::{Folder, Footer, FormatError, ObjectName, Part, TopicFolder, tail_bytes};
+use object_store::{GetOptions, ObjectStoreExt};
+use ottla_tier::{CHUNK_BYTES, Folder, Footer, FormatError, ObjectName, Part, TopicFolder, tail_bytes};
 
+use crate::courtesy;
 use crate::options::Location;
 use crate::store::{Operation, TierStore, on_disk};
 
@@ -96,7 +97,12 @@ impl TierStore {
     }
 
     async fn get_range(&self, path: &Path, range: Range<u64>) -> Result<Bytes, StoreError> {
-        let read = async { self.client.get_range(path, range).await.map_err(read_error) };
+        let expected_bytes =
+            usize::try_from(range.end.saturating_sub(range.start)).unwrap_or(0).min(CHUNK_BYTES);
+        let read = async {
+            let response = self.client.get_opts(path, GetOptions::new().with_range(Some(range))).await;
+            courtesy::receive(response.map_err(read_error)?, expected_bytes).await.map_err(read_error)
+        };
         self.send_request(Operation::Get, within(READ_TIMEOUT, read)).await
     }
 
