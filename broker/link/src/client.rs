@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use ottla_metadata::decide::check_size;
 use ottla_proto::controller as proto;
 use ottla_proto::controller::controller_client::ControllerClient as GrpcClient;
 use ottla_proto::transport::Dial;
@@ -96,6 +97,7 @@ impl ControllerClient {
         patience: Duration,
     ) -> Result<Decided<R>, SubmitError> {
         let (command, read) = question.into().split();
+        check_size(&command).map_err(|refusal| SubmitError::Refused(refusal.code, refusal.message))?;
         read(self.send(command, patience).await?)
     }
 
@@ -281,6 +283,10 @@ impl ControllerClient {
                         return Ok(reply);
                     }
                 },
+                // The request or its reply is too large for a message, and would be so again.
+                Ok(Err(status)) if status.code() == tonic::Code::OutOfRange => {
+                    return Err(LinkError::Refused(format!("{endpoint}: {}", status.message())));
+                }
                 Ok(Err(status)) => {
                     last = format!("{endpoint}: {}", status.message());
                     self.forget(&endpoint);
@@ -412,5 +418,22 @@ mod tests {
             error.to_string(),
             "the active controller did not respond within 60s: h:1 is not the leader"
         );
+    }
+
+    #[tokio::test]
+    async fn what_is_too_large_is_not_sent_or_not_sent_again() {
+        let client = ControllerClient::new(vec!["127.0.0.1:1".to_owned()]);
+        let topics = vec![proto::TopicName::default(); ottla_metadata::decide::RESOURCES_MAX + 1];
+        let outcome = client.submit(proto::DeleteTopics { topics }, Duration::ZERO).await;
+        assert!(matches!(outcome, Err(SubmitError::Refused(..))), "{outcome:?}");
+
+        let attempts = AtomicU32::new(0);
+        let call = |_: GrpcClient<Channel>| {
+            attempts.fetch_add(1, Ordering::Relaxed);
+            std::future::ready(Err::<proto::CommandReply, _>(tonic::Status::out_of_range("too large")))
+        };
+        let outcome = client.on_leader(Duration::from_secs(1), CALL_TIMEOUT, call).await;
+        assert!(matches!(outcome, Err(LinkError::Refused(_))), "{outcome:?}");
+        assert_eq!(attempts.into_inner(), 1);
     }
 }

@@ -13,13 +13,13 @@ type Values = Arc<BTreeMap<String, String>>;
 const RESOURCE_BYTES: usize = 256;
 const VALUE_BYTES: usize = 128;
 
-/// Estimates the memory for the settings of a resource.
+/// Estimates the memory for the settings of a resource. Its name counts for each setting, because each record in a snapshot repeats it.
 pub(crate) fn bytes_of(resource: &str, values: &BTreeMap<String, String>) -> usize {
     if values.is_empty() {
         return 0;
     }
-    let one = |(name, value): (&String, &String)| VALUE_BYTES + name.len() + value.len();
-    RESOURCE_BYTES + resource.len() + values.iter().map(one).sum::<usize>()
+    let one = |(name, value): (&String, &String)| VALUE_BYTES + resource.len() + name.len() + value.len();
+    RESOURCE_BYTES + values.iter().map(one).sum::<usize>()
 }
 
 /// The configs of all resources.

@@ -20,6 +20,11 @@ pub fn is_internal(name: &str) -> bool {
     [CONSUMER_OFFSETS, TRANSACTION_STATE, SHARE_GROUP_STATE].contains(&name)
 }
 
+/// Whether groups, transactions or the schema registry need a topic. They must get it, whatever other topics users have created.
+pub(crate) fn is_needed_by_cluster(name: &str) -> bool {
+    is_internal(name) || name == SCHEMAS
+}
+
 /// The command that creates a topic on demand, with the counts and configs that its kind needs. `properties` are those of the node.
 pub fn new_topic(properties: &BTreeMap<String, String>, name: &str) -> proto::NewTopic {
     let property =

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::stream::BoxStream;
 use openraft::Instant;
 use openraft::async_runtime::WatchReceiver;
+use ottla_metadata::decide::check_size;
 use ottla_metadata::image::{BrokerEpoch, BrokerId};
 use ottla_proto::controller as proto;
 use ottla_proto::controller::metadata_update::Update;
@@ -22,8 +23,9 @@ use crate::quorum::{QuorumChanges, Refusal};
 use crate::state_machine::{Next, StateMachine, snapshot_file};
 use crate::types::{Raft, RaftId};
 
-/// Updates that wait for a slow follower; it is not sent more until it takes some.
-const UPDATES_MAX: usize = 256;
+/// Updates that wait for a slow follower; it is not sent more until it takes some. Very few, because each can have several megabytes,
+/// and each follower has its own copy. The connection's window holds many small ones.
+const UPDATES_MAX: usize = 2;
 /// A follower that takes nothing for this long is dropped; it comes again and is given what it missed.
 const FOLLOWER_STALL: Duration = Duration::from_secs(10);
 /// A follower of the metadata hears something this often, so that it can tell a quiet cluster from a controller that hangs.
@@ -235,6 +237,11 @@ impl proto::controller_server::Controller for ControllerService {
         request: Request<proto::Command>,
     ) -> Result<Response<proto::CommandReply>, Status> {
         let mut command = request.into_inner();
+        // Before it takes memory in the queue. A broker of an older version does not check this.
+        if let Some(Err(refusal)) = command.command.as_ref().map(check_size) {
+            let failure = Some(refusal.to_failure());
+            return Ok(Response::new(proto::CommandReply { failure, ..Default::default() }));
+        }
         // What only the quorum knows.
         match &mut command.command {
             Some(proto::command::Command::UpdateFeatures(update)) => {

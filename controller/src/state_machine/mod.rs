@@ -62,6 +62,8 @@ struct Shared {
     unreadable: watch::Sender<Option<String>>,
     /// Bytes of records that were applied since the newest snapshot.
     bytes_since_snapshot: AtomicU64,
+    /// The same since this controller started.
+    applied_bytes: AtomicU64,
     /// How many snapshots were written or taken in.
     snapshots: AtomicU64,
 }
@@ -83,6 +85,7 @@ impl StateMachine {
             applied: watch::Sender::new(-1),
             unreadable: watch::Sender::new(None),
             bytes_since_snapshot: AtomicU64::new(0),
+            applied_bytes: AtomicU64::new(0),
             snapshots: AtomicU64::new(0),
         }));
         if let Some(snapshot) = snapshot {
@@ -105,6 +108,11 @@ impl StateMachine {
     /// Bytes of records that were applied since the newest snapshot.
     pub(crate) fn bytes_since_snapshot(&self) -> u64 {
         self.0.bytes_since_snapshot.load(Ordering::Relaxed)
+    }
+
+    /// Bytes of records that were applied since this controller started.
+    pub(crate) fn applied_bytes(&self) -> u64 {
+        self.0.applied_bytes.load(Ordering::Relaxed)
     }
 
     /// How many snapshots were written or taken in.
@@ -229,6 +237,7 @@ impl StateMachine {
         };
         let bytes = u64::try_from(batch.len()).unwrap_or(u64::MAX);
         self.0.bytes_since_snapshot.fetch_add(bytes, Ordering::Relaxed);
+        self.0.applied_bytes.fetch_add(bytes, Ordering::Relaxed);
         let MetadataBatch { records, follows_refused } =
             MetadataBatch::decode(batch.clone()).map_err(|error| format!("entry {index}: {error}"))?;
         if let (Some(theirs), Some(ours)) = (follows_refused, self.has_refused())

@@ -13,6 +13,7 @@ use super::{Decision, Refusal, Situation, record, repeated};
 use crate::config::{self, ConfigDefinition, ConfigKind, ConfigType, UpdateMode};
 use crate::election::PartitionChange;
 use crate::image::{BrokerId, LogIndex, MetadataImage, TopicImage};
+use crate::internal_topics::is_needed_by_cluster;
 use crate::{configs, tier};
 
 /// Estimated memory for the settings of one resource, in bytes. A change that would need more is refused with POLICY_VIOLATION.
@@ -25,23 +26,17 @@ const SETTINGS_OF_PARTITION_BYTES: usize = 128;
 /// The same for all groups together, and for all subscriptions to client metrics together: anybody can make up their names, and every
 /// node has all settings in memory. A group with a few settings needs less than 1 KB.
 pub const SETTINGS_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// The same for all topics together: enough for 350,000 topics with three settings each.
+/// The same for all topics together: enough for 300,000 topics with three settings each.
 pub(super) const SETTINGS_OF_TOPICS_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// Resources in one request. Other commands wait while the controller checks them.
-pub(super) const RESOURCES_MAX: usize = 10_000;
+/// Bytes of the name of a resource that gets more settings: as many as a new group's ID can have. Each record repeats the name.
+pub(super) const NAME_BYTES_MAX: usize = 8_192;
 /// Bytes of the values that one request makes it check: as many as one command can write. A few bytes can add an item to a long list.
 const CHECKED_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 pub(super) fn decide(
     situation: Situation<'_>,
     command: &proto::AlterConfigs,
-) -> Result<Decision<proto::AlterConfigsReply>, Refusal> {
-    if command.resources.len() > RESOURCES_MAX {
-        return Err(Refusal::new(
-            ErrorCode::PolicyViolation,
-            format!("you can change the settings of at most {RESOURCES_MAX} resources at once"),
-        ));
-    }
+) -> Decision<proto::AlterConfigsReply> {
     let mut records = Vec::new();
     let mut used = Used::default();
     let keys = command.resources.iter().map(|one| (one.resource_type, one.resource_name.as_str()));
@@ -78,7 +73,7 @@ pub(super) fn decide(
             }
         })
         .collect();
-    Ok(Decision { records, reply: proto::AlterConfigsReply { resources } })
+    Decision { records, reply: proto::AlterConfigsReply { resources } }
 }
 
 /// What one request has used up so far of what is limited.
@@ -109,7 +104,7 @@ impl Used {
         let (of_one_max, of_all_max) = match resource_type {
             ResourceType::Topic => (
                 SETTINGS_OF_TOPIC_BYTES_MAX + partitions * SETTINGS_OF_PARTITION_BYTES,
-                SETTINGS_OF_TOPICS_BYTES_MAX,
+                if is_needed_by_cluster(name) { usize::MAX } else { SETTINGS_OF_TOPICS_BYTES_MAX },
             ),
             ResourceType::Group | ResourceType::ClientMetrics => {
                 (SETTINGS_OF_RESOURCE_BYTES_MAX, SETTINGS_BYTES_MAX)
@@ -118,6 +113,11 @@ impl Used {
             _ => (SETTINGS_OF_RESOURCE_BYTES_MAX, usize::MAX),
         };
         let refuse = |message: String| Err(Refusal::new(ErrorCode::PolicyViolation, message));
+        if name.len() > NAME_BYTES_MAX {
+            return refuse(format!(
+                "the name of a resource with settings can have at most {NAME_BYTES_MAX} bytes"
+            ));
+        }
         if after > of_one_max {
             return refuse(format!(
                 "the settings would need {after} bytes, but can have at most {of_one_max}"

@@ -16,7 +16,7 @@ use super::{Decision, Refusal, Situation, record, repeated};
 use crate::config::{self, ConfigKind};
 use crate::election::may_lead;
 use crate::image::{BrokerId, LeaderEpoch, MetadataImage, PartitionImage, TopicId};
-use crate::internal_topics::is_internal;
+use crate::internal_topics::is_needed_by_cluster;
 use crate::placement::{PlacementError, place, takes_nothing};
 use crate::{tier, topic_name};
 
@@ -164,8 +164,7 @@ impl<'a> Creation<'a> {
         let replicas = self.replicas(topic)?;
         let resource = (records::ResourceType::Topic, topic.name.as_str(), replicas.len());
         self.used.take(image, resource, &BTreeMap::new(), &configs)?;
-        // Groups and transactions must work, however many topics somebody has created.
-        if !is_internal(&topic.name) {
+        if !is_needed_by_cluster(&topic.name) {
             self.new_replicas.add(self.situation, &replicas)?;
         }
         let replication_factor = replicas.first().map_or(0, Vec::len);
@@ -221,6 +220,10 @@ impl<'a> Creation<'a> {
                 ErrorCode::TopicAlreadyExists,
                 format!("Topic '{name}' already exists."),
             ));
+        }
+        // A topic such as `.schemas` must not keep the cluster from creating its own.
+        if is_needed_by_cluster(name) {
+            return Ok(());
         }
         let key = topic_name::collision_key(name);
         // Only a name with one of the two characters can collide with another.

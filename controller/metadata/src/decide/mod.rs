@@ -17,6 +17,7 @@ mod producer_ids;
 mod reassign;
 mod report_logs;
 mod scram;
+mod size;
 mod update_features;
 
 #[cfg(test)]
@@ -59,6 +60,7 @@ pub use elect_leaders::BACKGROUND_PARTITIONS_MAX;
 pub use elect_leaders::{elect_leaderless, rebalance_preferred};
 pub use producer_ids::BLOCK_SIZE;
 pub use scram::{DescribedScramUser, ITERATIONS_MAX, ITERATIONS_MIN, describe_scram_users};
+pub use size::{ITEMS_MAX, RESOURCES_MAX, check_resources, check_size};
 pub use update_features::{default_features, features_of_older_software};
 
 /// What a decision may look at beside the command.
@@ -127,6 +129,7 @@ pub fn decide(
     fn wrap<T>(decision: Decision<T>, reply: impl FnOnce(T) -> Reply) -> Decision<Reply> {
         Decision { records: decision.records, reply: reply(decision.reply) }
     }
+    check_size(command)?;
     Ok(match command {
         Command::CreateTopics(command) => {
             wrap(create_topics::decide(situation, command), Reply::CreateTopics)
@@ -141,7 +144,7 @@ pub fn decide(
             wrap(create_partitions::decide(situation, command), Reply::CreatePartitions)
         }
         Command::AlterConfigs(command) => {
-            wrap(alter_configs::decide(situation, command)?, Reply::AlterConfigs)
+            wrap(alter_configs::decide(situation, command), Reply::AlterConfigs)
         }
         Command::AlterPartitions(command) => {
             wrap(alter_partitions::decide(situation, command)?, Reply::AlterPartitions)

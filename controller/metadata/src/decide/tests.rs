@@ -10,7 +10,7 @@ use ottla_proto::controller::command_reply::Reply;
 use ottla_proto::metadata::{ConfigRecord, MetadataRecord, ResourceType};
 use ottla_wire::error_code::ErrorCode;
 
-use super::alter_configs::{RESOURCES_MAX, SETTINGS_OF_TOPICS_BYTES_MAX, Used};
+use super::alter_configs::{NAME_BYTES_MAX, SETTINGS_OF_TOPICS_BYTES_MAX, Used};
 use super::testing::{cluster, fence, next};
 use super::*;
 use crate::image::{BrokerId, MetadataImage, PartitionImage};
@@ -545,18 +545,21 @@ fn settings_cannot_fill_the_memory_of_every_node() {
     // Anybody can make up names of groups, and one request has room for many.
     let resource = |number: usize| proto::ConfigAlteration {
         resource_type: ResourceType::Group.into(),
-        resource_name: format!("{number:030000}"),
+        resource_name: format!("{number:08000}"),
         changes: vec![proto::ConfigChange {
             name: "consumer.session.timeout.ms".to_owned(),
             operation: SET,
             value: Some("50000".to_owned()),
         }],
     };
-    let resources = (0..1_000).map(resource).collect();
-    let command = proto::AlterConfigs { validate_only: false, replace_all: false, resources };
-    let (Reply::AlterConfigs(reply), full) = run(&image, Command::AlterConfigs(command)) else { panic!() };
+    let request = |numbers: std::ops::Range<usize>| {
+        let resources = numbers.map(resource).collect();
+        Command::AlterConfigs(proto::AlterConfigs { validate_only: false, replace_all: false, resources })
+    };
+    let (_, image) = run(&image, request(0..1_500));
+    let (Reply::AlterConfigs(reply), full) = run(&image, request(1_500..2_500)) else { panic!() };
     let done = reply.resources.iter().filter(|answer| answer.error_code == 0).count();
-    assert!((500..SETTINGS_BYTES_MAX / 30_000).contains(&done), "{done}");
+    assert!((1_900..SETTINGS_BYTES_MAX / 8_000).contains(&(1_500 + done)), "{done}");
     let last = &reply.resources[999];
     assert_eq!(code(last.error_code), ErrorCode::PolicyViolation);
     let set = |image: &MetadataImage, name: &str, value: &str| {
@@ -571,6 +574,45 @@ fn settings_cannot_fill_the_memory_of_every_node() {
     let (answer, less) = set(&full, &reply.resources[0].resource_name, "");
     assert_eq!(answer, ErrorCode::None);
     assert_eq!(set(&less, &last.resource_name, "50000").0, ErrorCode::None);
+}
+
+#[test]
+fn the_name_of_a_group_is_limited_and_counts_for_each_setting() {
+    const TIMEOUT: &str = "consumer.session.timeout.ms";
+    let change = |image: &MetadataImage, name: &str, operation: i32| {
+        alter(image, ResourceType::Group, name, false, &[(operation, TIMEOUT, Some("50000"))]).0
+    };
+    let (longest, longer) = ("g".repeat(NAME_BYTES_MAX), "g".repeat(NAME_BYTES_MAX + 1));
+    assert_eq!(change(&three(), &longest, SET), ErrorCode::None);
+    assert_eq!(change(&three(), &longer, SET), ErrorCode::PolicyViolation);
+    let from_before = record(Record::Config(ConfigRecord {
+        resource_type: ResourceType::Group.into(),
+        resource_name: longer.clone(),
+        name: TIMEOUT.to_owned(),
+        value: Some("45000".to_owned()),
+    }));
+    assert_eq!(change(&next(&three(), &[from_before]), &longer, DELETE), ErrorCode::None);
+    let settings = properties(&[("a", "1"), ("b", "2"), ("c", "3")]);
+    assert!(crate::configs::bytes_of(&longest, &settings) > 3 * NAME_BYTES_MAX);
+}
+
+#[test]
+fn the_topics_of_users_cannot_keep_the_cluster_from_creating_its_own() {
+    use crate::internal_topics::{
+        CONSUMER_OFFSETS, SCHEMAS, SHARE_GROUP_STATE, TRANSACTION_STATE, new_topic,
+    };
+    let limit = properties(&[("ottla.broker.replicas.max", "1")]);
+    let settings = properties(&[("cleanup.policy", "compact")]);
+    for name in [CONSUMER_OFFSETS, TRANSACTION_STATE, SHARE_GROUP_STATE, SCHEMAS] {
+        let full = created(&three(), topic(&name.replace('_', "."), 1, 3));
+        let command = proto::CreateTopics { validate_only: false, topics: vec![new_topic(&limit, name)] };
+        let decision = decide_with(&full, &limit, Command::CreateTopics(command)).unwrap();
+        assert!(after(&full, &decision.records).topic_by_name(name).is_some(), "{:?}", decision.reply);
+
+        let mut used = Used::default();
+        used.added_bytes.insert(ResourceType::Topic, SETTINGS_OF_TOPICS_BYTES_MAX);
+        assert_eq!(used.take(&full, (ResourceType::Topic, name, 1), &BTreeMap::new(), &settings), Ok(()));
+    }
 }
 
 /// Every change of a list writes the whole list. There is room for what Kafka's tools write when they move all replicas.
