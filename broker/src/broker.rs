@@ -347,6 +347,8 @@ fn context(
         large_batches: Turns::default(),
         small_batches: Turns::for_computing(),
         initializations: Turns::for_waits(),
+        share_descriptions: Turns::for_surveys(),
+        changes: Turns::for_changes(),
         features: &SUPPORTED,
         security,
         own_configs,

@@ -212,7 +212,32 @@ fn answers_that_nobody_takes_are_bounded_for_all_connections_together() {
     }
 }
 
-/// The same on the gRPC port, where one connection carries a thousand requests.
+/// A client can have many writes wait for followers. Their records are in the log by then.
+#[test]
+fn writes_that_wait_for_followers_keep_no_records_in_memory() {
+    let patient = [("replica.lag.time.max.ms", "600000"), ("broker.session.timeout.ms", "600000")];
+    let mut cluster = Cluster::start(3, &patient).unwrap();
+    cluster.create_topic("waiting", 1, 3, &["max.message.bytes=4000000"]).unwrap();
+    let leader = cluster.leader("waiting", 0).unwrap();
+    let node = cluster.node(leader).unwrap();
+    let (process, log) = (node.process_id().unwrap(), node.data_directory().join("waiting-0"));
+    let mut connection = Connection::open(&node.kafka(), Duration::from_secs(60)).unwrap();
+    let is_leading =
+        || Ok((connection.produce("waiting", 0, -1, "first")?.error == ErrorCode::None).then_some(()));
+    ottla_tests::eventually(Duration::from_secs(60), "the first write", is_leading).unwrap();
+    cluster.node(leader % 3 + 1).unwrap().pause().unwrap();
+    let (before, value) = (resident(process), "v".repeat(3_000_000));
+    for _ in 0..100 {
+        connection.send_produce("waiting", 0, -1, &value).unwrap();
+    }
+    let written =
+        || Ok((std::fs::metadata(log.join(format!("{:020}.log", 0)))?.len() > 300_000_000).then_some(()));
+    ottla_tests::eventually(Duration::from_secs(60), "all records are in the log", written).unwrap();
+    let grown = resident(process).saturating_sub(before) >> 20;
+    assert!(grown < 150, "{grown} MiB for writes that wait");
+}
+
+/// Unread answers are bounded on the gRPC port too, where one connection carries a thousand requests.
 #[test]
 fn unread_answers_on_the_grpc_port_count_too() {
     let limits = [("ottla.network.memory.bytes", "16777216"), ("ottla.connections.stalled.max.ms", "2000")];

@@ -97,6 +97,10 @@ pub struct BrokerContext {
     pub small_batches: Turns,
     /// For share groups that have partitions initialized.
     pub initializations: Turns,
+    /// For requests for the offsets of share groups.
+    pub share_descriptions: Turns,
+    /// For commands to the controller that need no right on the cluster.
+    pub changes: Turns,
     /// Brokers that have left and are still listed for clients.
     pub departed: Departed,
     /// Names for clients that ask for deleted topics by id.

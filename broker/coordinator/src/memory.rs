@@ -70,6 +70,11 @@ pub(crate) fn of_offset(group_id: &str, topic: &str, metadata: &str) -> usize {
     OFFSET_BYTES + group_id.len() + topic.len() + metadata.len()
 }
 
+/// Offsets that are being committed, whose records have so many bytes together.
+pub(crate) fn of_committing(count: usize, bytes: usize) -> usize {
+    count * OFFSET_BYTES + bytes
+}
+
 /// The number of partitions or tasks in a group's last target assignment. They count from the moment of the assignment, because members
 /// take them later without asking. Those of a member that left count until the next assignment, so the others can always take them over.
 #[derive(Debug, Clone, Copy, Default)]

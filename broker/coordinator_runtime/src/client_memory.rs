@@ -1,9 +1,13 @@
-//! Limits the memory that groups need for their members, transactional ids for their transactions, and share-partitions, on this broker.
+//! Limits the memory that groups need for their members and offsets, transactional ids for their transactions, and share-partitions, on
+//! this broker.
 //!
-//! Each counts against the address whose client last made it grow. One address can use half of the memory, so that a single client
-//! does not keep out all others.
+//! Each counts against one client, by default an address. One client can use half of the memory, so that it does not keep out all others.
+//! That alone is not enough: the log does not say whose its entries are, so after a load the same client could take the other half. The
+//! last quarter is therefore only for clients that have little compared with what is free.
 
 use std::collections::HashMap;
+use std::fmt::Debug;
+use std::hash::Hash;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -13,32 +17,43 @@ use parking_lot::Mutex;
 use ottla_link::log_limit::LogLimit;
 use ottla_security::entrance::network;
 
-/// The memory of all groups here, or of all transactional ids.
+/// This part of the memory is kept for clients that have little.
+const RESERVE: usize = 4;
+/// A client has little if it has less than this part of what is free. So each one that takes all it can leaves most to the next.
+const LITTLE: usize = 16;
+/// A broker warns when a client has less than this part of the limit left.
+const LOW: usize = 1_024;
+
+/// The memory of all groups here, or of all transactional ids. `C` tells clients apart.
 #[derive(Debug)]
-pub struct ClientMemory {
+pub struct ClientMemory<C = IpAddr> {
     /// Names them and the limit in the log.
     of: &'static str,
     max_bytes: usize,
-    needed: Mutex<Needed>,
+    needed: Mutex<Needed<C>>,
 }
 
-#[derive(Debug, Default)]
-struct Needed {
+#[derive(Debug)]
+struct Needed<C> {
     bytes: usize,
-    by_address: HashMap<IpAddr, usize>,
+    by_client: HashMap<C, usize>,
 }
 
-/// What one needs, and the address that it counts against. Of one that was read from the log, that is not known.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Need {
+/// What one needs, and the client that it counts against. Of one that was read from the log, that is not known.
+#[derive(Debug, Clone)]
+struct Need<C> {
     bytes: usize,
-    address: Option<IpAddr>,
+    client: Option<C>,
 }
 
-impl ClientMemory {
+impl<C> Need<C> {
+    const NONE: Self = Self { bytes: 0, client: None };
+}
+
+impl<C: Clone + Eq + Hash + Debug> ClientMemory<C> {
     /// Nothing is needed yet. `of` names the entries and the limit in the log.
     pub(crate) fn new(of: &'static str, max_bytes: usize) -> Arc<Self> {
-        Arc::new(Self { of, max_bytes, needed: Mutex::default() })
+        Arc::new(Self { of, max_bytes, needed: Mutex::new(Needed { bytes: 0, by_client: HashMap::new() }) })
     }
 
     /// What all need now, and what they may need, in bytes.
@@ -47,52 +62,57 @@ impl ClientMemory {
     }
 
     /// What they may need more because of a client.
-    fn left(&self, address: Option<IpAddr>) -> usize {
+    fn left(&self, client: Option<&C>) -> usize {
         let left = {
             let needed = self.needed.lock();
-            let own = address.and_then(|address| needed.by_address.get(&address)).copied().unwrap_or(0);
-            self.max_bytes.saturating_sub(needed.bytes).min((self.max_bytes / 2).saturating_sub(own))
+            let own = client.and_then(|client| needed.by_client.get(client)).copied().unwrap_or(0);
+            let free = self.max_bytes.saturating_sub(needed.bytes);
+            let for_anybody = free.saturating_sub(self.max_bytes / RESERVE);
+            let of_reserve = (free / LITTLE).saturating_sub(own);
+            for_anybody.max(of_reserve).min((self.max_bytes / 2).saturating_sub(own))
         };
-        if left == 0 {
+        if left <= self.max_bytes / LOW {
             static FULL: LogLimit = LogLimit::of_troubles();
-            if let Some(left_out) = FULL.line(&(self.of, address)) {
+            if let Some(left_out) = FULL.line(&(self.of, client)) {
                 let (needed_bytes, max_bytes) = self.needed_and_max();
                 let of = self.of;
                 tracing::warn!(
-                    ?address,
+                    ?client,
                     needed_bytes,
                     max_bytes,
                     left_out,
-                    "no memory left for {of} of this client"
+                    "there is almost no memory left for {of} of this client"
                 );
             }
         }
         left
     }
 
-    /// Takes memory for a client, if it has any left.
-    pub(crate) fn take(self: &Arc<Self>, address: Option<IpAddr>, bytes: usize) -> Option<Taken> {
-        (self.left(address) > 0).then(|| {
-            let need = Need { bytes, address };
-            self.replace(Need::default(), need);
-            Taken { all: Arc::clone(self), need }
-        })
-    }
-
-    fn replace(&self, before: Need, after: Need) {
+    fn replace(&self, before: &Need<C>, after: &Need<C>) {
         let mut needed = self.needed.lock();
         needed.bytes = needed.bytes - before.bytes + after.bytes;
-        if let Some(address) = after.address {
-            *needed.by_address.entry(address).or_default() += after.bytes;
+        if let Some(client) = &after.client {
+            *needed.by_client.entry(client.clone()).or_default() += after.bytes;
         }
-        if let Some(address) = before.address
-            && let Some(bytes) = needed.by_address.get_mut(&address)
+        if let Some(client) = &before.client
+            && let Some(bytes) = needed.by_client.get_mut(client)
         {
             *bytes -= before.bytes;
             if *bytes == 0 {
-                needed.by_address.remove(&address);
+                needed.by_client.remove(client);
             }
         }
+    }
+}
+
+impl ClientMemory {
+    /// Takes memory for a client, if it has any left.
+    pub(crate) fn take(self: &Arc<Self>, address: Option<IpAddr>, bytes: usize) -> Option<Taken> {
+        (self.left(address.as_ref()) > 0).then(|| {
+            let need = Need { bytes, client: address };
+            self.replace(&Need::NONE, &need);
+            Taken { all: Arc::clone(self), need }
+        })
     }
 }
 
@@ -100,52 +120,72 @@ impl ClientMemory {
 #[derive(Debug)]
 pub(crate) struct Taken {
     all: Arc<ClientMemory>,
-    need: Need,
+    need: Need<IpAddr>,
+}
+
+impl Taken {
+    /// Whether its client has the memory for it to need so many bytes.
+    pub(crate) fn has_room_for(&self, bytes: usize) -> bool {
+        bytes <= self.need.bytes || bytes - self.need.bytes <= self.all.left(self.need.client.as_ref())
+    }
+
+    /// Takes note of what it needs now.
+    pub(crate) fn note(&mut self, bytes: usize) {
+        if bytes != self.need.bytes {
+            let after = Need { bytes, client: self.need.client };
+            self.all.replace(&self.need, &after);
+            self.need = after;
+        }
+    }
 }
 
 impl Drop for Taken {
     fn drop(&mut self) {
-        self.all.replace(self.need, Need::default());
+        self.all.replace(&self.need, &Need::NONE);
     }
 }
 
 /// The part of one partition of a coordinator's topic. Dropping it gives the memory back.
 #[derive(Debug)]
-pub struct ShardMemory {
-    all: Arc<ClientMemory>,
-    needs: HashMap<Text, Need>,
+pub struct ShardMemory<C: Clone + Eq + Hash + Debug = IpAddr> {
+    all: Arc<ClientMemory<C>>,
+    needs: HashMap<Text, Need<C>>,
 }
 
 impl ShardMemory {
-    pub(crate) fn new(all: &Arc<ClientMemory>) -> Self {
-        Self { all: Arc::clone(all), needs: HashMap::new() }
-    }
-
     /// The address that a client's groups count against. Kafka writes a slash in front of it.
     pub(crate) fn address_of(client_host: Option<&str>) -> Option<IpAddr> {
         client_host?.trim_start_matches('/').parse().ok().map(network)
     }
+}
+
+impl<C: Clone + Eq + Hash + Debug> ShardMemory<C> {
+    pub(crate) fn new(all: &Arc<ClientMemory<C>>) -> Self {
+        Self { all: Arc::clone(all), needs: HashMap::new() }
+    }
 
     /// How many more bytes may be needed because of a client.
-    pub(crate) fn left(&self, address: Option<IpAddr>) -> usize {
-        self.all.left(address)
+    pub(crate) fn left(&self, client: Option<C>) -> usize {
+        self.all.left(client.as_ref())
     }
 
-    /// The address that a group or transactional id counts against now.
-    pub(crate) fn address(&self, name: &str) -> Option<IpAddr> {
-        self.needs.get(name)?.address
+    /// The client that a group or transactional id counts against now.
+    pub(crate) fn client(&self, name: &str) -> Option<C> {
+        self.needs.get(name)?.client.clone()
     }
 
-    /// Takes note of what groups or transactional ids need now. `address`: of the client whose request changed them.
-    pub(crate) fn note(&mut self, needs: Vec<(Text, usize)>, address: Option<IpAddr>) {
+    /// Takes note of what groups or transactional ids need now. Those that have grown count against `client` from now on.
+    pub(crate) fn note(&mut self, needs: Vec<(Text, usize)>, client: Option<C>) {
         for (name, bytes) in needs {
-            let before = self.needs.get(&name).copied().unwrap_or_default();
+            let none = Need::NONE;
+            let before = self.needs.get(&name).unwrap_or(&none);
             if bytes == before.bytes {
                 continue;
             }
-            let grown_by = address.filter(|_| bytes > before.bytes);
-            let after = Need { bytes, address: grown_by.or(before.address).filter(|_| bytes > 0) };
-            self.all.replace(before, after);
+            let grown_by = client.as_ref().filter(|_| bytes > before.bytes);
+            let after =
+                Need { bytes, client: grown_by.or(before.client.as_ref()).filter(|_| bytes > 0).cloned() };
+            self.all.replace(before, &after);
             if bytes == 0 {
                 self.needs.remove(&name);
             } else {
@@ -157,12 +197,12 @@ impl ShardMemory {
     /// This broker does not coordinate them any more.
     pub(crate) fn clear(&mut self) {
         for need in std::mem::take(&mut self.needs).into_values() {
-            self.all.replace(need, Need::default());
+            self.all.replace(&need, &Need::NONE);
         }
     }
 }
 
-impl Drop for ShardMemory {
+impl<C: Clone + Eq + Hash + Debug> Drop for ShardMemory<C> {
     fn drop(&mut self) {
         self.clear();
     }
@@ -178,7 +218,7 @@ mod tests {
 
     #[test]
     fn a_client_takes_no_more_until_it_gives_some_back() {
-        let all = ClientMemory::new("tests", 1_000);
+        let all = <ClientMemory>::new("tests", 1_000);
         let address = |host: &str| ShardMemory::address_of(Some(host));
         let (one, other) = (address("/10.0.0.1"), address("/10.0.0.2"));
         let taken = all.take(one, 500).unwrap();
@@ -189,22 +229,37 @@ mod tests {
 
     #[test]
     fn one_address_can_use_half_and_all_get_it_back() {
-        let all = ClientMemory::new("tests", 1_000);
+        let all = <ClientMemory>::new("tests", 1_000);
         let address = |host: &str| ShardMemory::address_of(Some(host));
         let (one, other) = (address("/10.0.0.1"), address("/10.0.0.2"));
         assert!(one.is_some() && address("/fd00::1") == address("/fd00::2"));
         let (mut shard, mut second) = (ShardMemory::new(&all), ShardMemory::new(&all));
         shard.note(needs("a", 300), one);
         second.note(needs("b", 200), one);
-        assert_eq!((shard.left(one), shard.left(other), shard.left(None)), (0, 500, 500));
+        assert_eq!((shard.left(one), shard.left(other), shard.left(None)), (0, 250, 250));
         // A group that shrinks still counts against the same client, even if another client made it shrink.
         shard.note(needs("a", 100), other);
-        assert_eq!((second.left(one), second.left(other)), (200, 500));
+        assert_eq!((second.left(one), second.left(other)), (200, 450));
         shard.note(needs("a", 700), other);
-        assert_eq!((second.left(one), second.left(other)), (100, 0));
+        assert_eq!((second.left(one), second.left(other)), (0, 0));
         shard.note(needs("a", 0), None);
         drop(second);
         assert_eq!(all.needed_and_max(), (0, 1_000));
-        assert!(all.needed.lock().by_address.is_empty());
+        assert!(all.needed.lock().by_client.is_empty());
+    }
+
+    #[test]
+    fn a_client_that_takes_all_it_can_after_each_load_leaves_memory_for_others() {
+        let all = ClientMemory::<&str>::new("tests", 1 << 30);
+        let mut loaded_bytes = 0;
+        for _ in 0..50 {
+            let mut shard = ShardMemory::new(&all);
+            shard.note(needs("loaded", loaded_bytes), None);
+            let taken_bytes = shard.left(Some("eve"));
+            shard.note(needs("new", taken_bytes), Some("eve"));
+            loaded_bytes += taken_bytes;
+            assert_eq!(shard.left(Some("eve")), 0);
+            assert!(shard.left(Some("bob")) > 500_000);
+        }
     }
 }

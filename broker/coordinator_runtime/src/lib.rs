@@ -13,11 +13,13 @@
 //! | [`log`] | reads and writes the partition of a coordinator |
 //! | [`term`] | one leadership of a coordinator: when it can answer, and who waits |
 //! | [`peers`] | asks other brokers |
-//! | [`memory`] | limits the memory for committed offsets and share states |
-//! | [`client_memory`] | limits the memory for group members and transactional IDs, and shares it out among clients |
+//! | [`memory`] | limits the memory for share states |
+//! | [`client_memory`] | limits the memory for group members, committed offsets and transactional IDs, and shares it out among clients |
+//! | [`caller`] | counts what the coordinators write for a client |
 //!
 //! Start with `shard.rs`. This crate knows no requests or connections.
 
+pub mod caller;
 pub mod client_memory;
 pub mod groups;
 mod lock;

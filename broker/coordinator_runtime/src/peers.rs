@@ -1,6 +1,10 @@
 //! Asks other brokers, over connections that are kept while nobody needs them.
+//!
+//! Each purpose has its own [`Peers`], so that one kind of request does not wait for another. A broker must not need the same kind of
+//! request to answer one: two brokers could then wait for each other until the timeout.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_link::log_limit::LogLimit;
@@ -11,9 +15,16 @@ use ottla_wire::decode::{Decoded, Decoder};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::Request;
 use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
 
-/// Connections to one broker that are kept.
-const IDLE_CONNECTIONS_MAX: usize = 32;
+/// Connections to one broker. Each needs a local port, and all purposes share those. With 10 ms for an answer, these carry 50,000
+/// requests per second.
+const CONNECTIONS_MAX: usize = 512;
+/// Connections to one broker that are kept however long they are idle.
+const IDLE_CONNECTIONS_KEPT: usize = 32;
+/// The others are kept for so long. A closed connection blocks its port for a minute, so bursts must not open new ones each time.
+const IDLE_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Why a broker did not answer.
 #[derive(Debug, thiserror::Error)]
@@ -21,6 +32,9 @@ pub enum PeersError {
     /// It is not part of the cluster, or has no address that brokers use.
     #[error("broker {0} cannot be reached")]
     NoAddress(i32),
+    /// No connection became free in time, so the request was not sent.
+    #[error("all connections to broker {0} are in use")]
+    Busy(i32),
     /// There is no connection, so the request was not sent.
     #[error(transparent)]
     Connect(PeerError),
@@ -39,7 +53,7 @@ impl PeersError {
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::NoAddress(_) => ErrorCode::CoordinatorNotAvailable,
-            Self::Connect(_) | Self::Peer(_) => ErrorCode::NetworkException,
+            Self::Busy(_) | Self::Connect(_) | Self::Peer(_) => ErrorCode::NetworkException,
         }
     }
 }
@@ -48,15 +62,18 @@ impl PeersError {
 pub struct Peers {
     /// What the connections are called in the logs and metrics of other brokers.
     client_id: &'static str,
-    /// How long a broker may take to answer.
+    /// How long a broker may take to answer, and how long a request waits for a connection.
     timeout: Duration,
-    idle: Mutex<HashMap<i32, Vec<Peer>>>,
+    /// By broker: a permit for each connection in use.
+    places: Mutex<HashMap<i32, Arc<Semaphore>>>,
+    /// By broker, each with the time of its last use; the oldest first.
+    idle: Mutex<HashMap<i32, VecDeque<(Peer, Instant)>>>,
 }
 
 impl Peers {
     /// No connection yet.
     pub fn new(client_id: &'static str, timeout: Duration) -> Self {
-        Self { client_id, timeout, idle: Mutex::default() }
+        Self { client_id, timeout, places: Mutex::default(), idle: Mutex::default() }
     }
 
     /// Sends a request in the newest version, which brokers of one cluster speak. The request may arrive twice, because the other end may
@@ -67,6 +84,7 @@ impl Peers {
         broker: i32,
         request: &R,
     ) -> Result<R::Response, PeersError> {
+        let _place = self.place(broker).await?;
         let version = *R::KEY.versions().end();
         if let Some(mut peer) = self.take(broker)
             && let Ok(answer) = peer.call(request, version).await
@@ -88,6 +106,7 @@ impl Peers {
         request: &impl BrokerRequest,
         read: impl FnOnce(&mut Decoder) -> Decoded<T>,
     ) -> Result<T, PeersError> {
+        let _place = self.place(broker).await?;
         let mut peer = match self.take(broker) {
             Some(peer) => peer,
             None => self.connect(replicas, broker).await?,
@@ -97,9 +116,18 @@ impl Peers {
         Ok(answer)
     }
 
+    /// Waits until a connection may be used. One is opened only if none is idle, so this limits the idle ones too.
+    async fn place(&self, broker: i32) -> Result<OwnedSemaphorePermit, PeersError> {
+        let new = || Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        let places = Arc::clone(self.places.lock().entry(broker).or_insert_with(new));
+        let place = tokio::time::timeout(self.timeout, places.acquire_owned()).await;
+        let place = place.ok().and_then(Result::ok).ok_or(PeersError::Busy(broker));
+        place.inspect_err(|error| self.log(broker, error))
+    }
+
     fn take(&self, broker: i32) -> Option<Peer> {
-        let next = || self.idle.lock().get_mut(&broker).and_then(Vec::pop);
-        std::iter::from_fn(next).find_map(|mut peer| peer.is_open().then_some(peer))
+        let next = || self.idle.lock().get_mut(&broker).and_then(VecDeque::pop_back);
+        std::iter::from_fn(next).find_map(|(mut peer, _)| peer.is_open().then_some(peer))
     }
 
     async fn connect(&self, replicas: &ReplicaManager, broker: i32) -> Result<Peer, PeersError> {
@@ -112,16 +140,42 @@ impl Peers {
     fn keep(&self, broker: i32, peer: Peer) {
         let mut idle = self.idle.lock();
         let kept = idle.entry(broker).or_default();
-        if kept.len() < IDLE_CONNECTIONS_MAX {
-            kept.push(peer);
+        kept.push_back((peer, Instant::now()));
+        while kept.len() > IDLE_CONNECTIONS_KEPT
+            && kept.front().is_some_and(|(_, used_at)| used_at.elapsed() > IDLE_TIME_MAX)
+        {
+            kept.pop_front();
         }
     }
 
     /// Every request of a client can meet the same trouble as long as it lasts.
-    fn log(&self, broker: i32, error: &PeerError) {
+    fn log(&self, broker: i32, error: &impl std::fmt::Display) {
         static UNREACHABLE: LogLimit = LogLimit::of_troubles();
         if let Some(left_out) = UNREACHABLE.line(&(self.client_id, broker)) {
             tracing::warn!(client_id = self.client_id, broker, %error, left_out, "a request to another broker failed");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_wire::messages::ListOffsetsRequest;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_request_opens_no_connection_beyond_the_limit() {
+        let directory = tempfile::tempdir().unwrap();
+        let (replicas, _grant) = crate::test_replicas::led(directory.path());
+        let (peers, request) = (Peers::new("test", Duration::from_millis(10)), ListOffsetsRequest::default());
+        let mut in_use = Vec::new();
+        for _ in 0..CONNECTIONS_MAX {
+            in_use.push(peers.place(98).await.unwrap());
+        }
+        assert!(matches!(peers.ask(&replicas, 98, &request).await, Err(PeersError::Busy(98))));
+        // These brokers do not exist: a request that gets as far as their address had a place.
+        assert!(matches!(peers.ask(&replicas, 99, &request).await, Err(PeersError::NoAddress(99))));
+        drop(in_use.pop());
+        assert!(matches!(peers.ask(&replicas, 98, &request).await, Err(PeersError::NoAddress(98))));
     }
 }

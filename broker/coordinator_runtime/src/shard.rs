@@ -76,7 +76,7 @@ pub trait Coordinator: Machine + Sized {
     ) -> Result<(), String>;
 
     /// The marker of a transaction counts that has records in this partition.
-    fn apply_marker(&mut self, _marker: &WrittenMarker) {}
+    fn apply_marker(&mut self, _marker: &WrittenMarker, _effects: &mut Self::Effects) {}
 
     /// All records of an append count.
     fn committed(&mut self, now: Now, ticket: Ticket, effects: &mut Self::Effects);
@@ -364,7 +364,7 @@ impl<C: Coordinator> Shard<C> {
             state.late = state.late.saturating_sub(1);
             match (what, fate) {
                 (What::Marker(_), Err(ErrorCode::NotLeaderOrFollower)) => {}
-                (What::Marker(marker), _) => state.term.machine().apply_marker(&marker),
+                (What::Marker(marker), _) => state.term.machine().apply_marker(&marker, effects),
                 (What::Records { ticket, .. }, Err(code @ ErrorCode::NotLeaderOrFollower)) => {
                     state.term.machine().failed(self.now(), ticket, append_refusal(code), effects);
                 }

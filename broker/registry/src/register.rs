@@ -163,7 +163,7 @@ fn imported_version(registry: &Registry, candidate: &Candidate<'_>, id: i32) -> 
 fn store(turn: Turn<'_>, candidate: &Candidate<'_>, id: i32, number: i32) -> Result<Decision, Refusal> {
     let (registry, subject, content) = (turn.registry, candidate.subject, candidate.content.clone());
     let content_bytes = content.weight();
-    turn.check_room(content_bytes)?;
+    turn.check_room_in(subject, content_bytes)?;
     let (context, guid) = (context_of(subject), content.guid());
     if !registry.contexts.contains_key(context)
         && context != DEFAULT_CONTEXT

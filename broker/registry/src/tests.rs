@@ -412,6 +412,20 @@ fn rights_on_one_topic_reach_no_other_subject() {
 }
 
 #[test]
+fn the_last_quarter_is_for_small_schemas_of_subjects_that_have_little() {
+    let mut bench = Bench::new();
+    let noted = |bytes: usize| avro(json!({"type": "int", "note": "x".repeat(bytes)}));
+    bench.register("a", noted(300_000)).unwrap();
+    bench.memory_bytes_max = bench.registry.counts().bytes / 3 * 4;
+    bench.allows = |right| right != Right::AlterClusterConfigs;
+    assert_eq!(bench.register("a", noted(1)), Err(42205));
+    assert_eq!(bench.register("b", noted(40_000)), Err(42205));
+    assert_eq!(bench.register("b", noted(1)), Ok((2, 1)));
+    bench.allows = |_| true;
+    assert_eq!(bench.register("c", noted(40_000)), Ok((3, 1)));
+}
+
+#[test]
 fn a_full_registry_adds_nothing_and_can_be_emptied() {
     let mut bench = Bench::new();
     bench.register("a", primitive("int")).unwrap();

@@ -12,6 +12,10 @@ use crate::{LogRecord, Reason, Refusal, Registry, Request, Right, deletes, reads
 
 /// Estimated bytes of a schema that is sent without waiting for a turn.
 const QUICK_BYTES_MAX: usize = 32 << 10;
+/// Estimated bytes of a schema or of settings that can use the last quarter of the memory.
+const SMALL_BYTES_MAX: usize = 32 << 10;
+/// Estimated bytes that a subject can grow to in that quarter.
+const SMALL_SUBJECT_BYTES_MAX: usize = 256 << 10;
 
 /// What an answer depends on besides the request and the records.
 #[derive(Clone, Copy)]
@@ -138,9 +142,31 @@ impl Turn<'_> {
         Ok(meant)
     }
 
-    /// Whether there is memory for so many more bytes.
+    /// Whether there is memory for so many more bytes of settings.
     pub(crate) fn check_room(self, bytes: usize) -> Result<(), Refusal> {
-        if self.registry.counts().bytes + bytes <= self.environment.memory_bytes_max {
+        self.check_memory(bytes, || true)
+    }
+
+    /// Whether there is memory for a new version of so many bytes.
+    pub(crate) fn check_room_in(self, subject: &str, bytes: usize) -> Result<(), Refusal> {
+        self.check_memory(bytes, || {
+            let mut total = bytes;
+            self.registry.versions(subject).all(|version| {
+                total += version.entry.content_bytes;
+                total <= SMALL_SUBJECT_BYTES_MAX
+            })
+        })
+    }
+
+    /// The last quarter is for small additions to subjects that have little, so that a few hundred large schemas do not stop everybody.
+    /// An administrator can use it for anything, for example to restore a backup.
+    fn check_memory(self, bytes: usize, has_little: impl FnOnce() -> bool) -> Result<(), Refusal> {
+        let (needed, limit) = (self.registry.counts().bytes + bytes, self.environment.memory_bytes_max);
+        if needed <= limit
+            && (needed <= limit - limit / 4
+                || (bytes <= SMALL_BYTES_MAX && has_little())
+                || (self.environment.allows)(Right::AlterClusterConfigs))
+        {
             return Ok(());
         }
         Err(Reason::NotPermitted.because(

@@ -18,6 +18,14 @@ const SEMAPHORES_KEPT: usize = 1_000;
 const WAITS_MAX: usize = 64;
 /// And those of one client.
 const WAITS_PER_CLIENT_MAX: usize = 16;
+/// Turns at the same time with work that asks other brokers dozens of questions at once.
+const SURVEYS_MAX: usize = 8;
+/// And those of one client.
+const SURVEYS_PER_CLIENT_MAX: usize = 2;
+/// Commands of clients that a broker has at the controller at the same time.
+const CHANGES_MAX: usize = 32;
+/// And those of one client.
+const CHANGES_PER_CLIENT_MAX: usize = 4;
 /// KiB of requests of one client that can wait for their turns.
 const WAITING_KIB_MAX: u32 = 32 * 1024;
 
@@ -97,6 +105,16 @@ impl Turns {
     /// For work that mostly waits for other brokers.
     pub fn for_waits() -> Self {
         Self::new(WAITS_MAX, WAITS_PER_CLIENT_MAX)
+    }
+
+    /// For work that asks other brokers dozens of questions at once.
+    pub fn for_surveys() -> Self {
+        Self::new(SURVEYS_MAX, SURVEYS_PER_CLIENT_MAX)
+    }
+
+    /// For commands to the controller. It decides them in order, so another client's command waits for all that have a turn.
+    pub fn for_changes() -> Self {
+        Self::new(CHANGES_MAX, CHANGES_PER_CLIENT_MAX)
     }
 
     /// For work that computes and needs little memory: one turn for each core. One client leaves a core to the others.

@@ -35,6 +35,7 @@ pub(super) fn handle(
         let count = get_i32(&context.options.properties, "offsets.topic.num.partitions").max(1);
         partition_for(&request.group_id, count)
     });
+    let caller = call.caller.clone();
     call.exclusive(async move {
         let command = AddPartitions {
             transactional_id: request.transactional_id,
@@ -44,7 +45,7 @@ pub(super) fn handle(
             partitions: vec![TopicPartition { topic: CONSUMER_OFFSETS.into(), partition }],
             wait_ms_max: 0,
         };
-        let error = context.transactions.submit(command).await;
+        let error = context.transactions.submit(&caller, command).await;
         let error = for_request_version(error, version, PRODUCER_FENCED_SINCE_ADD_OFFSETS);
         AddOffsetsToTxnResponse { error_code: error.code(), ..Default::default() }
     })

@@ -7,6 +7,7 @@ use ottla_coordinator::group::TopicPartition;
 use ottla_coordinator::transaction::{
     AddPartitions, PRODUCER_FENCED_SINCE_ADD_PARTITIONS, TransactionVersion, for_request_version,
 };
+use ottla_coordinator_runtime::caller::Caller;
 use ottla_coordinator_runtime::transactions::verification::ADDITION_WAIT_MS_MAX;
 use ottla_metadata::image::MetadataImage;
 use ottla_wire::error_code::ErrorCode;
@@ -69,10 +70,11 @@ pub(super) fn handle(
                 .collect(),
         };
         let refused = forbidden(&context.access(&call), &asked);
+        let caller = call.caller.clone();
         return call.exclusive(async move {
             let codes = match refused {
                 Some(codes) => codes,
-                None => carry_out(&context, version, &asked).await,
+                None => carry_out(&context, &caller, version, &asked).await,
             };
             let results_by_topic_v3_and_below = by_topic(&asked, &codes)
                 .map(|(name, partitions)| ResultsByTopicV3AndBelow {
@@ -102,7 +104,7 @@ pub(super) fn handle(
 }
 
 async fn one_of_many(context: &BrokerContext, version: i16, asked: Asked) -> ResultsByTransaction {
-    let codes = carry_out(context, version, &asked).await;
+    let codes = carry_out(context, &Caller::default(), version, &asked).await;
     let topic_results = by_topic(&asked, &codes)
         .map(|(name, partitions)| TopicResult {
             name,
@@ -146,7 +148,7 @@ fn by_topic<'a>(
 }
 
 /// One code a partition, in the order of the request.
-async fn carry_out(context: &BrokerContext, version: i16, asked: &Asked) -> Vec<ErrorCode> {
+async fn carry_out(context: &BrokerContext, caller: &Caller, version: i16, asked: &Asked) -> Vec<ErrorCode> {
     if let Some(codes) = unknown(&context.image.current(), asked) {
         return codes;
     }
@@ -175,7 +177,7 @@ async fn carry_out(context: &BrokerContext, version: i16, asked: &Asked) -> Vec<
         partitions,
         wait_ms_max: if is_version_2 { ADDITION_WAIT_MS_MAX } else { 0 },
     };
-    let error = context.transactions.submit(command).await;
+    let error = context.transactions.submit(caller, command).await;
     vec![for_client(error); count]
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use ottla_coordinator::consumer_group::{Partitions, Refusal};
 use ottla_coordinator::share_group::{ShareStateChange, ShareStateCommand};
 use ottla_coordinator::share_state::{Command as StateCommand, ShareKey};
+use ottla_coordinator_runtime::caller::Caller;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::alter_share_group_offsets_request::Topic as Asked;
 use ottla_wire::messages::alter_share_group_offsets_response::{Partition, Response as Topic};
@@ -60,7 +61,7 @@ async fn alter(
     // The next state epoch outdates what leaders of partitions have read so far. A group that is not there yet is made, unless
     // nothing of it would be set.
     let create = topics.iter().any(|topic| sets_something(context, &access, topic));
-    change(context, &group_id, ShareStateChange::NextEpoch { create }).await?;
+    change(context, &call.caller, &group_id, ShareStateChange::NextEpoch { create }).await?;
     let found = context.groups.query(&group_id, |machine| Ok(machine.share_partitions(&group_id)));
     let (_, _, state_epoch) = found.map_err(Refusal::from_code)??;
     let mut responses = Vec::with_capacity(topics.len());
@@ -90,7 +91,7 @@ async fn alter(
                     let key = ShareKey { group_id: group_id.clone(), topic_id, partition: number };
                     let start_offset = asked.start_offset;
                     let command = StateCommand::Initialize { state_epoch, start_offset };
-                    let outcome = context.share.persist(&key, &command).await;
+                    let outcome = context.share.persist_for(&call.caller, &key, &command).await;
                     if outcome.is_ok() {
                         initialized.entry(topic_id).or_default().insert(number);
                     }
@@ -98,7 +99,7 @@ async fn alter(
                 }
             };
             partitions.push(match outcome {
-                Ok(_) => Partition { partition_index: number, ..Default::default() },
+                Ok(()) => Partition { partition_index: number, ..Default::default() },
                 Err(failed) => Partition {
                     partition_index: number,
                     error_code: failed.error.code(),
@@ -110,7 +111,7 @@ async fn alter(
         responses.push(Topic { topic_name: topic.topic_name, topic_id, partitions });
     }
     let told = ShareStateChange::Initialized { partitions: initialized, create: false };
-    change(context, &group_id, told).await?;
+    change(context, &call.caller, &group_id, told).await?;
     Ok(responses)
 }
 
@@ -126,11 +127,12 @@ fn sets_something(context: &BrokerContext, access: &Access, asked: &Asked) -> bo
 /// Changes a group that must have no members.
 pub(super) async fn change(
     context: &BrokerContext,
+    caller: &Caller,
     group_id: &Text,
     change: ShareStateChange,
 ) -> Result<(), Refusal> {
     let command = ShareStateCommand { group_id: group_id.clone(), must_be_empty: true, change };
-    match context.groups.submit(command).await {
+    match context.groups.submit(caller, command).await {
         ErrorCode::None => Ok(()),
         code => Err(Refusal::from_code(code)),
     }

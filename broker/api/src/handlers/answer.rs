@@ -4,6 +4,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use ottla_coordinator_runtime::caller::Caller;
 use ottla_link::log_limit::LogLimit;
 use ottla_security::Principal;
 use ottla_security::fetch_budgets::{Held, Reader};
@@ -73,9 +74,9 @@ impl Answer {
     }
 
     /// Polls a waiting answer once. If it has to wait, the caller must poll it again before it can be woken.
-    pub fn ready_if_possible(self) -> Self {
-        let Self::Waiting(mut response) = self else { return self };
-        futures_util::FutureExt::now_or_never(response.as_mut()).map_or(Self::Waiting(response), Self::Ready)
+    pub fn ready_if_possible(mut self) -> Self {
+        let (Self::Waiting(response) | Self::Exclusive(response)) = &mut self else { return self };
+        futures_util::FutureExt::now_or_never(response.as_mut()).map_or(self, Self::Ready)
     }
 
     /// The answer, awaited within a span that ends with it.
@@ -147,6 +148,8 @@ pub struct Call {
     pub client_host: Arc<str>,
     /// Name of the listener that it came in by.
     pub listener: Arc<str>,
+    /// What a coordinator keeps and writes because of this request counts for it.
+    pub caller: Caller,
 }
 
 impl From<&Call> for Asker {

@@ -5,7 +5,7 @@
 //! | the handler needs | write |
 //! |---|---|
 //! | one right for the whole request | `if let Err(code) = access.cluster(Operation::Alter) { return call.ready(&… error_code …) }` |
-//! | a right for a command of a group | `groups.submit_if(access.group(Operation::Read, &group_id), command)`: the command knows how to refuse |
+//! | a right for a command of a group | `groups.submit_if(&call.caller, access.group(Operation::Read, &group_id), command)`: the command knows how to refuse |
 //! | a right for each item | `for (item, code) in access.take_refused(&mut items, \|access, item\| access.topic(…))` |
 //! | topics by id | [`Access::topic_by_id`]: an unknown id is refused with UNKNOWN_TOPIC_ID |
 //! | configs | [`Access::config`] with DescribeConfigs or AlterConfigs and the resource type of the request |

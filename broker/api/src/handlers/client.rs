@@ -29,6 +29,8 @@ pub struct Client {
     pub is_broker: bool,
     /// It has sent a Produce request on this connection.
     pub has_produced: bool,
+    /// The least that its last request counts as if it has to wait, until the connection has taken note of it.
+    pub held_bytes: usize,
     /// From ApiVersions 3 on: what it calls itself.
     pub software: Option<(Text, Text)>,
     /// The last request that was dispatched, until the connection has taken note of it.
@@ -50,6 +52,7 @@ impl Client {
             is_signing_in: false,
             is_broker: false,
             has_produced: false,
+            held_bytes: 0,
             software: None,
             handled: None,
             share: None,

@@ -16,11 +16,11 @@ use ottla_wire::messages::Message;
 use ottla_wire::text::Text;
 
 use super::authorization::{Access, Operation, Permitted, REFUSED};
-use super::forward::{code_of, submit};
+use super::forward::{Requester, check_resources, code_of, submit_in_turn};
 use super::{Answer, Call, Dispatcher};
 use crate::context::BrokerContext;
 use crate::loggers;
-use crate::quotas::tell_later;
+use crate::quotas::{changes, tell_later};
 
 /// The requests name no timeout; this is the broker's `request.timeout.ms`.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -114,13 +114,22 @@ pub(super) fn alter_and_answer<Response: Message>(
     mode: Mode,
     to_response: impl FnOnce(&mut dyn Iterator<Item = Altered>) -> Response + Send + 'static,
 ) -> Answer {
-    let context = Arc::clone(&dispatcher.context);
+    if let Err((code, message)) = check_resources(alterations.iter().map(|one| one.changes.len())) {
+        let mut refused = alterations.into_iter().map(|alteration| Altered {
+            error_code: code.code(),
+            error_message: Some(message.clone()),
+            resource_type: alteration.resource_type,
+            resource_name: alteration.resource_name,
+        });
+        return call.ready(&to_response(&mut refused));
+    }
+    let (context, requester) = (Arc::clone(&dispatcher.context), Requester::from(&call));
     let access = context.access(&call);
     let by = Arc::clone(&call.principal);
     let throttle_time_ms = charge(&context, &call, &alterations, mode);
     let (api_key, version) = (call.api_key, call.version);
     let answer = call.exclusive(async move {
-        let outcomes = alter(&context, &access, &by, &alterations, mode).await;
+        let outcomes = alter(&context, &requester, &access, &by, &alterations, mode).await;
         let mut altered = alterations.into_iter().zip(outcomes).map(|(alteration, outcome)| {
             let (code, message) = outcome.err().unzip();
             Altered {
@@ -141,9 +150,13 @@ fn charge(context: &BrokerContext, call: &Call, alterations: &[Alteration], mode
     if mode.validate_only {
         return 0;
     }
-    let changes = alterations.iter().filter(|alteration| alteration.resource_type != BROKER_LOGGER).count();
+    let count = |alteration: &Alteration| {
+        let settings = alteration.changes.iter().map(|change| (&*change.name, change.value.as_deref()));
+        changes::of_settings(&alteration.resource_name, settings)
+    };
+    let stored = alterations.iter().filter(|alteration| alteration.resource_type != BROKER_LOGGER);
     let mut mutations = context.quotas.mutations(&call.principal, call.client_name(), false);
-    mutations.try_take(u32::try_from(changes).unwrap_or(u32::MAX));
+    mutations.try_take(stored.map(count).fold(0, u32::saturating_add));
     mutations.throttle_time_ms()
 }
 
@@ -173,6 +186,7 @@ fn check_rights(access: &Access, alteration: &Alteration) -> Permitted {
 /// Alters resources; one outcome for each, in their order.
 async fn alter(
     context: &Arc<BrokerContext>,
+    requester: &Requester,
     access: &Access,
     by: &Principal,
     alterations: &[Alteration],
@@ -207,7 +221,7 @@ async fn alter(
         replace_all: mode.replace_all,
         resources: admitted.iter().filter_map(|at| alterations.get(*at)).map(to_command).collect(),
     };
-    let altered = submit(context, command, PATIENCE).await.map(|reply| reply.resources);
+    let altered = submit_in_turn(context, requester, command, PATIENCE).await.map(|reply| reply.resources);
     match altered {
         // The controller answers in the order asked.
         Ok(altered) => {

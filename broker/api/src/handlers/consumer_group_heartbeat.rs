@@ -36,7 +36,7 @@ pub(super) fn handle(
     let uuid = uuid::Uuid::new_v4();
     let heartbeat = ConsumerHeartbeat::from_request(request, call.version, client_of(&call), uuid);
     if context.groups.patterns_to_match(&heartbeat).0.is_empty() {
-        let reply = context.groups.submit(heartbeat);
+        let reply = context.groups.submit(&call.caller, heartbeat);
         return call.waiting(async move { reply.await.into_response() });
     }
     let (context, at) = (Arc::clone(context), call.clone());
@@ -47,7 +47,7 @@ pub(super) fn handle(
             return ConsumerHeartbeatReply::failed(code).into_response();
         }
         let command = ConsumerHeartbeat { matches, ..heartbeat };
-        context.groups.submit(command).await.into_response()
+        context.groups.submit(&at.caller, command).await.into_response()
     })
 }
 

@@ -10,7 +10,7 @@ use ottla_wire::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 use ottla_wire::text::Text;
 
 use super::authorization::{Operation, REFUSED};
-use super::forward::{QUOTA_EXCEEDED, patience, submit};
+use super::forward::{QUOTA_EXCEEDED, Requester, check_resources, patience, submit_in_turn};
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
 use crate::quotas::changes;
@@ -24,7 +24,17 @@ pub(super) fn handle(
     call: Call,
     request: CreatePartitionsRequest,
 ) -> Answer {
-    let context = Arc::clone(&dispatcher.context);
+    let items =
+        |topic: &Asked| topic.assignments.iter().flatten().map(|one| 1 + one.broker_ids.len()).sum::<usize>();
+    if let Err((code, message)) = check_resources(request.topics.iter().map(items)) {
+        let refused = request.topics.into_iter().map(|topic| Outcome {
+            name: topic.name,
+            error_code: code.code(),
+            error_message: Some(message.clone()),
+        });
+        return call.ready(&CreatePartitionsResponse { results: refused.collect(), ..Default::default() });
+    }
+    let (context, requester) = (Arc::clone(&dispatcher.context), Requester::from(&call));
     let mut request = request;
     let forbidden = context
         .access(&call)
@@ -36,7 +46,7 @@ pub(super) fn handle(
         error_message: Some(REFUSED.into()),
     }));
     call.exclusive(async move {
-        let mut response = create(&context, request).await;
+        let mut response = create(&context, &requester, request).await;
         response.results.extend(refused);
         response.throttle_time_ms = throttle_time_ms;
         response
@@ -71,7 +81,11 @@ fn hold_to_quota(
     (refused, mutations.throttle_time_ms())
 }
 
-async fn create(context: &BrokerContext, request: CreatePartitionsRequest) -> CreatePartitionsResponse {
+async fn create(
+    context: &BrokerContext,
+    requester: &Requester,
+    request: CreatePartitionsRequest,
+) -> CreatePartitionsResponse {
     let refuse_all = |code: ErrorCode, message: &str| {
         request
             .topics
@@ -88,7 +102,7 @@ async fn create(context: &BrokerContext, request: CreatePartitionsRequest) -> Cr
         validate_only: request.validate_only,
         topics: request.topics.iter().map(to_command).collect(),
     };
-    let results = match submit(context, command, patience).await {
+    let results = match submit_in_turn(context, requester, command, patience).await {
         Ok(reply) => reply.topics.into_iter().map(to_answer).collect(),
         Err((code, message)) => refuse_all(code, &message),
     };

@@ -13,7 +13,7 @@ use ottla_wire::text::Text;
 use uuid::Uuid;
 
 use super::authorization::{Access, Operation, REFUSED};
-use super::forward::{QUOTA_EXCEEDED, patience};
+use super::forward::{QUOTA_EXCEEDED, check_resources, patience};
 use super::topic_creation::{TopicCreation, WithinQuota};
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
@@ -31,6 +31,15 @@ pub(super) fn handle(
     call: Call,
     request: CreateTopicsRequest,
 ) -> Answer {
+    if let Err((code, message)) = check_resources(request.topics.iter().map(items)) {
+        let refused = request.topics.into_iter().map(|topic| Topic {
+            name: topic.name,
+            error_code: code.code(),
+            error_message: Some(message.clone()),
+            ..Default::default()
+        });
+        return call.ready(&CreateTopicsResponse { topics: refused.collect(), ..Default::default() });
+    }
     let context = Arc::clone(&dispatcher.context);
     let version = call.version;
     let mut request = request;
@@ -62,6 +71,10 @@ pub(super) fn handle(
         response
     })
     .muted(throttle_time_ms)
+}
+
+fn items(topic: &Asked) -> usize {
+    topic.configs.len() + topic.assignments.iter().map(|one| 1 + one.broker_ids.len()).sum::<usize>()
 }
 
 /// Who may create a topic but not see configs is told so, and neither them nor the counts (KIP-525).

@@ -9,7 +9,7 @@ use ottla_security::{Principal, TokenSecret};
 use ottla_wire::error_code::ErrorCode;
 
 use super::Call;
-use super::forward::{REQUEST_TIMEOUT, submit};
+use super::forward::{REQUEST_TIMEOUT, Requester, submit_in_turn};
 use crate::context::BrokerContext;
 use crate::quotas::changes;
 
@@ -50,7 +50,7 @@ pub(super) async fn carry_out(
     if !context.quotas.mutations(&call.principal, call.client_name(), true).try_take(changes) {
         return Err(ErrorCode::ThrottlingQuotaExceeded);
     }
-    match submit(context, question, REQUEST_TIMEOUT).await {
+    match submit_in_turn(context, &Requester::from(call), question, REQUEST_TIMEOUT).await {
         Ok(reply) => {
             tracing::info!(target: "ottla::audit", by = %call.principal, api = ?call.api_key, "delegation token changed");
             Ok(reply)

@@ -53,11 +53,11 @@ async fn delete(context: &BrokerContext, call: &Call, group_id: &Text) -> ErrorC
     // The earlier groups may have taken a while, and the ACLs may have changed meanwhile.
     let ready = match context.access(call).group(Operation::Delete, group_id) {
         // What a share group has of partitions goes first: a deletion cut short leaves a group that can be deleted again.
-        Ok(()) => delete_share_group_offsets::forget_group(context, group_id).await,
+        Ok(()) => delete_share_group_offsets::forget_group(context, &call.caller, group_id).await,
         refused => refused,
     };
     let command = DeleteGroup { group_id: group_id.clone() };
-    context.groups.submit_if(ready, command).await
+    context.groups.submit_if(&call.caller, ready, command).await
 }
 
 #[cfg(test)]

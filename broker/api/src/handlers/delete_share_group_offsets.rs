@@ -7,6 +7,7 @@ use std::sync::Arc;
 use ottla_coordinator::consumer_group::Refusal;
 use ottla_coordinator::share_group::{ShareStateChange, StatePartitions};
 use ottla_coordinator::share_state::{Command as StateCommand, ShareKey};
+use ottla_coordinator_runtime::caller::Caller;
 use ottla_coordinator_runtime::share::Refused;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::delete_share_group_offsets_response::Response as Topic;
@@ -70,7 +71,7 @@ async fn delete(
         };
         let outcome = match known {
             Err(code) => Err(Refused::from(code)),
-            Ok(id) => forget(context, &group_id, &kept, id).await,
+            Ok(id) => forget(context, &call.caller, &group_id, &kept, id).await,
         };
         responses.push(Topic {
             topic_name: name,
@@ -85,19 +86,21 @@ async fn delete(
 /// The group says first that it forgets a topic, then the share coordinator does, then the group has forgotten it.
 async fn forget(
     context: &BrokerContext,
+    caller: &Caller,
     group_id: &Text,
     kept: &StatePartitions,
     topic_id: Uuid,
 ) -> Result<(), Refused> {
     let told =
         |refusal: Refusal| Refused { error: refusal.error, message: Text::from(refusal.message.as_str()) };
-    change(context, group_id, ShareStateChange::Forget(vec![topic_id])).await.map_err(told)?;
-    delete_state(context, group_id, kept, topic_id).await?;
-    change(context, group_id, ShareStateChange::Forgotten(vec![topic_id])).await.map_err(told)
+    change(context, caller, group_id, ShareStateChange::Forget(vec![topic_id])).await.map_err(told)?;
+    delete_state(context, caller, group_id, kept, topic_id).await?;
+    change(context, caller, group_id, ShareStateChange::Forgotten(vec![topic_id])).await.map_err(told)
 }
 
 async fn delete_state(
     context: &BrokerContext,
+    caller: &Caller,
     group_id: &Text,
     kept: &StatePartitions,
     topic_id: Uuid,
@@ -113,20 +116,24 @@ async fn delete_state(
     }
     for partition in numbers {
         let key = ShareKey { group_id: group_id.clone(), topic_id, partition };
-        context.share.persist(&key, &StateCommand::Delete).await?;
+        context.share.persist_for(caller, &key, &StateCommand::Delete).await?;
     }
     Ok(())
 }
 
 /// Has the share coordinator forget everything of a group that is to be deleted; of one that is no share group, or has
 /// members, nothing.
-pub(super) async fn forget_group(context: &BrokerContext, group_id: &Text) -> Result<(), ErrorCode> {
+pub(super) async fn forget_group(
+    context: &BrokerContext,
+    caller: &Caller,
+    group_id: &Text,
+) -> Result<(), ErrorCode> {
     let found = context.groups.query(group_id, |machine| Ok(machine.share_partitions(group_id)));
     let Ok(Ok((kept, true, _))) = found else { return Ok(()) };
     let ids = kept.initialized.keys().chain(kept.initializing.keys()).chain(kept.deleting.keys());
     let ids: BTreeSet<Uuid> = ids.copied().collect();
     for topic_id in ids {
-        delete_state(context, group_id, &kept, topic_id).await.map_err(|failed| failed.error)?;
+        delete_state(context, caller, group_id, &kept, topic_id).await.map_err(|failed| failed.error)?;
     }
     Ok(())
 }

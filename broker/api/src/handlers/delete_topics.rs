@@ -12,7 +12,7 @@ use ottla_wire::text::Text;
 use uuid::Uuid;
 
 use super::authorization::{Operation, REFUSED};
-use super::forward::{QUOTA_EXCEEDED, patience, submit};
+use super::forward::{QUOTA_EXCEEDED, Requester, check_resources, patience, submit_in_turn};
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
 use crate::quotas::changes;
@@ -28,18 +28,27 @@ pub(super) fn handle(
     call: Call,
     request: DeleteTopicsRequest,
 ) -> Answer {
-    let context = Arc::clone(&dispatcher.context);
-    let mut asked = if call.version >= BY_ID_FROM {
+    let (context, requester) = (Arc::clone(&dispatcher.context), Requester::from(&call));
+    let mut asked: Vec<_> = if call.version >= BY_ID_FROM {
         request.topics.iter().map(|topic| named(topic.name.as_ref(), topic.topic_id)).collect()
     } else {
         request.topic_names.iter().map(|name| (Some(name.clone()), Uuid::nil())).collect()
     };
+    if let Err((code, message)) = check_resources(asked.iter().map(|_| 0)) {
+        let refused = asked.into_iter().map(|(name, topic_id)| Deleted {
+            name,
+            topic_id,
+            error_code: code.code(),
+            error_message: Some(message.clone()),
+        });
+        return call.ready(&DeleteTopicsResponse { responses: refused.collect(), ..Default::default() });
+    }
     let ambiguous = take_ambiguous(&mut asked);
     let forbidden = hold_to_rights(&context, &call, &mut asked);
     let (mut refused, throttle_time_ms) = hold_to_quota(&context, &call, &mut asked);
     refused.extend(ambiguous.into_iter().chain(forbidden));
     call.exclusive(async move {
-        let mut response = delete(&context, asked, request.timeout_ms).await;
+        let mut response = delete(&context, &requester, asked, request.timeout_ms).await;
         response.responses.extend(refused);
         response.throttle_time_ms = throttle_time_ms;
         response
@@ -131,6 +140,7 @@ fn hold_to_quota(
 
 async fn delete(
     context: &BrokerContext,
+    requester: &Requester,
     asked: Vec<(Option<Text>, Uuid)>,
     timeout_ms: i32,
 ) -> DeleteTopicsResponse {
@@ -166,7 +176,7 @@ async fn delete(
             .collect(),
     };
     let patience = patience(timeout_ms);
-    let responses = match submit(context, command, patience).await {
+    let responses = match submit_in_turn(context, requester, command, patience).await {
         Ok(reply) => reply.topics.into_iter().map(to_answer).collect(),
         Err((code, message)) => refuse_all(code, &message),
     };

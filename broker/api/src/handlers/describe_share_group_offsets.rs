@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use ottla_coordinator::consumer_group::Refusal;
 use ottla_coordinator::share_state::ShareKey;
-use ottla_coordinator_runtime::groups::partition_ends;
+use ottla_security::turns::Asker;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::describe_share_group_offsets_request::Group as Asked;
 use ottla_wire::messages::describe_share_group_offsets_response::{Group, Partition, Topic};
@@ -37,7 +37,10 @@ pub(super) fn handle(
         (Some(topics), Some(mut more)) => topics.append(&mut more),
         _ => asked.topics = None,
     });
+    let asker = Asker::from(&call);
     call.waiting(async move {
+        // A few bytes can ask for thousands of partitions, so nothing is copied or asked for before it is the client's turn.
+        let _turn = context.share_descriptions.take(&asker).await;
         let mut groups = Vec::with_capacity(asked.len());
         let mut budget = ResponseBudget::default();
         for (group_id, asked) in asked {
@@ -127,7 +130,7 @@ async fn offsets(
     use futures_util::stream::StreamExt;
     let positions: Vec<_> =
         numbers.iter().map(|number| (group_id.clone(), name.clone(), *number, 0)).collect();
-    let ends = partition_ends(&context.replicas, &positions).await;
+    let ends = context.groups.partition_ends(&positions).await;
     let questions = numbers.into_iter().map(|number| {
         let key = ShareKey { group_id: group_id.clone(), topic_id, partition: number };
         let ends: &HashMap<(Text, i32), i64> = &ends;

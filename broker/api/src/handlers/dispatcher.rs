@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use ottla_coordinator_runtime::caller::Caller;
 use ottla_metadata::config::get_i32;
 use ottla_wire::api::ApiKey;
 use ottla_wire::decode::{DecodeError, Decoder};
@@ -13,7 +14,7 @@ use ottla_wire::messages::{self, Message};
 use super::{Answer, Call, Client};
 use crate::context::BrokerContext;
 use crate::metrics::Handled;
-use crate::quotas::RequestCharge;
+use crate::quotas::{RequestCharge, WriteCharge};
 
 /// Log target of spans. No log event uses it, so log levels neither show nor hide spans.
 pub(crate) const SPAN_TARGET: &str = "ottla::span";
@@ -168,15 +169,17 @@ impl Dispatcher {
             return super::between_brokers::handle(self, client, &header, &mut decoder)
                 .unwrap_or_else(|| Answer::Close(format!("API key {} is not supported", header.api_key)));
         };
-        let call = Call {
+        let mut call = Call {
             api_key,
             version: header.api_version,
             correlation_id: header.correlation_id,
-            client_id: header.client_id,
+            // A Produce request that waits for followers must not keep its records in memory.
+            client_id: header.client_id.map(|id| if api_key == ApiKey::Produce { id.detached() } else { id }),
             request_bytes,
             principal: Arc::clone(&client.principal),
             client_host: Arc::clone(&client.host),
             listener: Arc::clone(&client.listener),
+            caller: Caller::default(),
         };
         if !api_key.versions().contains(&header.api_version) {
             if api_key == ApiKey::ApiVersions {
@@ -185,13 +188,21 @@ impl Dispatcher {
             return Answer::Close(format!("{api_key:?} version {} is not supported", header.api_version));
         }
         let charge = RequestCharge::new(&self.context.quotas, client, &call);
+        let caller = WriteCharge::caller(&self.context.quotas, &call);
+        call.caller = caller.clone();
         let span = request_span(&call);
         let answer = span.in_scope(|| self.route(client, call, &mut decoder)).within(span);
+        client.held_bytes = client.held_bytes.max(decoder.charged_bytes() / DECODED_PER_HELD_BYTE);
+        let answer = WriteCharge::apply(&caller, api_key, header.api_version, answer);
         let answer = RequestCharge::apply(charge, client, started, answer);
         client.handled = Handled::new(api_key, started);
         answer
     }
 }
+
+/// A request that waits counts with its bytes on the wire. But empty items take 40 times as much once they are decoded, so it counts at
+/// least this part of that.
+const DECODED_PER_HELD_BYTE: usize = 4;
 
 /// The span of a request, for traces. If nobody collects spans, this only checks a flag.
 fn request_span(call: &Call) -> tracing::Span {

@@ -20,6 +20,7 @@ pub(super) fn handle(dispatcher: &Dispatcher, _: &mut Client, call: Call, reques
     if let Err(code) = context.access(&call).transactional_id(Operation::Write, &request.transactional_id) {
         return call.ready(&EndTxnResponse { error_code: code.code(), ..Default::default() });
     }
+    let caller = call.caller.clone();
     call.exclusive(async move {
         let command = EndTxn {
             transactional_id: request.transactional_id,
@@ -33,7 +34,7 @@ pub(super) fn handle(dispatcher: &Dispatcher, _: &mut Client, call: Call, reques
             },
             fresh_producer_id: None,
         };
-        let reply = context.transactions.submit(command).await;
+        let reply = context.transactions.submit(&caller, command).await;
         let error = for_request_version(reply.error, version, PRODUCER_FENCED_SINCE_END_TXN);
         let mut response = EndTxnResponse { error_code: error.code(), ..Default::default() };
         if version >= VERSION_2_FROM {

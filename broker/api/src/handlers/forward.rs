@@ -2,16 +2,29 @@
 
 use std::time::Duration;
 
-use ottla_link::{Question, SubmitError};
+use ottla_link::{Decided, Question, SubmitError};
+use ottla_metadata::decide::{self, ITEMS_MAX};
+use ottla_security::turns::{Asker, Turns};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
 
+use super::Call;
 use crate::context::BrokerContext;
 
 /// A client that asks for longer than this is answered sooner all the same.
 const PATIENCE_MAX: Duration = Duration::from_secs(120);
 /// A change is tried for at least this long, however impatient the client: it may be committed anyway.
 const PATIENCE_MIN: Duration = Duration::from_millis(500);
+
+/// A change waits for its turn for at least this long. Some clients ask for no wait at all, and expect the change all the same.
+const TURN_PATIENCE_MIN: Duration = Duration::from_secs(5);
+
+/// Memory for an item of a request and for its copy in the command: an estimate.
+const ITEM_MEMORY_BYTES: usize = 128;
+/// The fewest bytes that such an item has in a request.
+const ITEM_BYTES_MIN: usize = 3;
 
 /// How long a change is tried whose request names no timeout: `request.timeout.ms` of Kafka's brokers.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -44,6 +57,12 @@ pub(super) fn check_flat<'a>(
     Err((ErrorCode::InvalidRequest, message))
 }
 
+/// Refuses a request whose command would be too large, before anything is built, charged or kept for it. Takes the number of items in
+/// each of its topics or resources.
+pub(super) fn check_resources(items: impl ExactSizeIterator<Item = usize>) -> Result<(), (ErrorCode, Text)> {
+    decide::check_resources(items).map_err(|refusal| (refusal.code, Text::from(refusal.message)))
+}
+
 /// Kafka's error code of a controller's answer.
 pub(super) fn code_of(code: i32) -> ErrorCode {
     i16::try_from(code).map_or(ErrorCode::UnknownServerError, ErrorCode::from_code)
@@ -61,7 +80,64 @@ pub(super) async fn submit<R>(
     question: impl Into<Question<R>>,
     patience: Duration,
 ) -> Result<R, (ErrorCode, String)> {
-    let decided = context.controller.submit(question, patience).await.map_err(|error| match error {
+    let decided = context.controller.submit(question, patience).await;
+    await_image(context, decided, patience).await
+}
+
+/// The client that wants a change.
+pub(super) struct Requester {
+    asker: Asker,
+    request_bytes: usize,
+}
+
+impl From<&Call> for Requester {
+    fn from(call: &Call) -> Self {
+        Self { asker: Asker::from(call), request_bytes: call.request_bytes }
+    }
+}
+
+impl Requester {
+    /// `None`: too much of this client waits already, or the turn did not come in time.
+    async fn turn(
+        &self,
+        turns: &Turns,
+        command_bytes: usize,
+        patience: Duration,
+    ) -> Option<[OwnedSemaphorePermit; 2]> {
+        let bytes = self.request_bytes.max(command_bytes);
+        let memory_bytes = 2 * bytes + (bytes / ITEM_BYTES_MIN).min(ITEMS_MAX) * ITEM_MEMORY_BYTES;
+        let _waiting = turns.wait_with(&self.asker, memory_bytes)?;
+        tokio::time::timeout(patience, turns.take(&self.asker)).await.ok()?.ok()
+    }
+}
+
+/// As [`submit`], for changes that need no right on the cluster. Clients take turns, so that none can fill the controller's queue.
+pub(super) async fn submit_in_turn<R>(
+    context: &BrokerContext,
+    requester: &Requester,
+    question: impl Into<Question<R>>,
+    patience: Duration,
+) -> Result<R, (ErrorCode, String)> {
+    let (question, started) = (question.into(), Instant::now());
+    let command_bytes = question.command().encoded_len();
+    // What will be refused anyway must not wait.
+    decide::check_size(question.command()).map_err(|refusal| (refusal.code, refusal.message))?;
+    let turn = requester.turn(&context.changes, command_bytes, patience.max(TURN_PATIENCE_MIN)).await;
+    let turn = turn.ok_or_else(|| {
+        (ErrorCode::RequestTimedOut, "too many changes are waiting for the controller: try again".to_owned())
+    })?;
+    let left = patience.saturating_sub(started.elapsed()).max(PATIENCE_MIN);
+    let decided = context.controller.submit(question, left).await;
+    drop(turn);
+    await_image(context, decided, patience).await
+}
+
+async fn await_image<R>(
+    context: &BrokerContext,
+    decided: Result<Decided<R>, SubmitError>,
+    patience: Duration,
+) -> Result<R, (ErrorCode, String)> {
+    let decided = decided.map_err(|error| match error {
         SubmitError::Link(error) => (ErrorCode::RequestTimedOut, error.to_string()),
         SubmitError::Refused(code, message) => (code, message),
     })?;
@@ -74,4 +150,26 @@ pub(super) async fn submit<R>(
 /// Kafka's number of a controller's error, which is always one of Kafka's.
 pub(super) fn number_of(error_code: i32) -> i16 {
     i16::try_from(error_code).unwrap_or(-1)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn one_client_has_few_changes_at_the_controller_and_few_large_ones_that_wait() {
+        let turns = Turns::for_changes();
+        let requester =
+            |user: &str| Requester { asker: Asker::new(user, "10.0.0.1"), request_bytes: 300_000 };
+        let (eve, bob) = (requester("User:eve"), requester("User:bob"));
+        let turn = |requester| Box::pin(Requester::turn(requester, &turns, 0, PATIENCE_MAX));
+        let at_controller: Vec<_> = (0..100).map_while(|_| turn(&eve).now_or_never().flatten()).collect();
+        assert_eq!(at_controller.len(), 4);
+        let mut waiting = [turn(&eve), turn(&eve)];
+        assert!(waiting.iter_mut().all(|one| one.now_or_never().is_none()));
+        assert!(matches!(turn(&eve).now_or_never(), Some(None)), "a third one is refused");
+        assert!(matches!(turn(&bob).now_or_never(), Some(Some(_))));
+    }
 }

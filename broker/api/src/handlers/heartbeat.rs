@@ -14,7 +14,7 @@ pub(super) fn handle(
 ) -> Answer {
     let permitted = dispatcher.context.access(&call).group(Operation::Read, &request.group_id);
     let command = Heartbeat::from_request(request);
-    let reply = dispatcher.context.groups.submit_if(permitted, command);
+    let reply = dispatcher.context.groups.submit_if(&call.caller, permitted, command);
     call.waiting(async move {
         let code = reply.await;
         HeartbeatResponse { error_code: code.code(), ..Default::default() }

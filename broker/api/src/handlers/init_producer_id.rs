@@ -32,10 +32,9 @@ pub(super) fn handle(
         return call.ready(&refused(code));
     }
     if let Some(transactional_id) = request.transactional_id.take() {
-        let (version, client_host) = (call.version, Arc::clone(&call.client_host));
-        return call.exclusive(async move {
-            of_transactional_id(&context, version, &client_host, transactional_id, &request).await
-        });
+        let at = call.clone();
+        return call
+            .exclusive(async move { of_transactional_id(&context, &at, transactional_id, &request).await });
     }
     if (request.producer_id < 0) != (request.producer_epoch < 0) {
         return call.ready(&refused(ErrorCode::InvalidRequest));
@@ -78,8 +77,7 @@ fn refused(error: ErrorCode) -> InitProducerIdResponse {
 
 async fn of_transactional_id(
     context: &BrokerContext,
-    version: i16,
-    client_host: &str,
+    call: &Call,
     transactional_id: Text,
     request: &InitProducerIdRequest,
 ) -> InitProducerIdResponse {
@@ -92,8 +90,8 @@ async fn of_transactional_id(
         keep_prepared: request.keep_prepared_txn,
         fresh_producer_id: None,
     };
-    let reply = context.transactions.submit_of(Some(client_host), command).await;
-    let error = for_request_version(reply.error, version, PRODUCER_FENCED_SINCE_INIT_PRODUCER_ID);
+    let reply = context.transactions.submit_of(&call.caller, Some(&call.client_host), command).await;
+    let error = for_request_version(reply.error, call.version, PRODUCER_FENCED_SINCE_INIT_PRODUCER_ID);
     InitProducerIdResponse {
         error_code: error.code(),
         producer_id: reply.producer_id,

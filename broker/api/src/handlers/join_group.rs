@@ -15,7 +15,7 @@ pub(super) fn handle(
 ) -> Answer {
     let permitted = dispatcher.context.access(&call).group(Operation::Read, &request.group_id);
     let join = Join::from_request(request, call.version, client_of(&call), uuid::Uuid::new_v4());
-    let reply = dispatcher.context.groups.submit_if(permitted, join);
+    let reply = dispatcher.context.groups.submit_if(&call.caller, permitted, join);
     let version = call.version;
     call.waiting(async move { reply.await.into_response(version) })
 }

@@ -15,6 +15,6 @@ pub(super) fn handle(
     let version = call.version;
     let permitted = dispatcher.context.access(&call).group(Operation::Read, &request.group_id);
     let command = Leave::from_request(request, version);
-    let reply = dispatcher.context.groups.submit_if(permitted, command);
+    let reply = dispatcher.context.groups.submit_if(&call.caller, permitted, command);
     call.waiting(async move { reply.await.into_response(version) })
 }

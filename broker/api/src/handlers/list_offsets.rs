@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_link::log_limit::LogLimit;
-use ottla_partitions::{Isolation, OffsetQuery};
+use ottla_partitions::{Isolation, OffsetQuery, OffsetSearch};
 use ottla_security::turns::Asker;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::list_offsets_request::{Partition as AskedPartition, Topic as Asked};
@@ -101,7 +101,7 @@ async fn search(
         // The turn lasts as long as the search, even if the client has gone.
         let _first = first;
         let (runtime, mut began) = (Handle::current(), Instant::now());
-        // A request can ask for thousands of searches: others come in between.
+        // A request can ask for thousands of searches, and one search can go over gigabytes: others come in between.
         let mut let_others_search = || {
             if began.elapsed() >= TURN_MAX {
                 drop(turn.take());
@@ -151,7 +151,7 @@ fn refuse_all(request: &ListOffsetsRequest, error: ErrorCode) -> ListOffsetsResp
     ListOffsetsResponse { topics: request.topics.iter().map(refuse).collect(), ..Default::default() }
 }
 
-/// `between`: called before each search.
+/// `between`: called before each search, and between the steps of a long one.
 fn answer(asking: &Asking, request: &ListOffsetsRequest, between: &mut dyn FnMut()) -> ListOffsetsResponse {
     let repeated = repeated(&request.topics);
     let mut topics = Vec::with_capacity(request.topics.len());
@@ -206,11 +206,12 @@ fn list(asking: &Asking, repeated: Option<&HashSet<i32>>, topic: &Asked, between
                     .and_then(|topic| topic.partition(asked.partition_index))
                     .and_then(|partition| {
                         let query = query(asked.timestamp, version)?;
-                        if *is_debugging {
-                            partition.list_replica_offset(query, asked.current_leader_epoch)
+                        let search = if *is_debugging {
+                            OffsetSearch::of_replica(query, asked.current_leader_epoch)
                         } else {
-                            partition.list_offset(query, isolation, asked.current_leader_epoch)
-                        }
+                            OffsetSearch::new(query, isolation, asked.current_leader_epoch)
+                        };
+                        partition.search_offset(search, &mut *between)
                     })
                     .map_err(|code| told(code, version))
             };

@@ -46,6 +46,8 @@ pub(super) fn handle(
         && (call.version < CREATION_FLAG_FROM || request.allow_auto_topic_creation);
     let mut missing = if may_create { creatable(&image, &request) } else { Vec::new() };
     let forbidden = forbidden(&context.access(&call), &mut missing);
+    // The client asks again for the others.
+    missing.truncate(ottla_metadata::decide::RESOURCES_MAX);
     if missing.is_empty() {
         return existing(context, &image, (call, connected_at), request, forbidden);
     }

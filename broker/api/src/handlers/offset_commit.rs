@@ -29,7 +29,7 @@ pub(super) fn handle(
         let by_id = (call.version >= BY_ID_FROM).then_some(&ids[..]);
         check_topics(&dispatcher.context.image.current(), &access, by_id, &mut commit);
     }
-    let reply = dispatcher.context.groups.submit_if(permitted, commit);
+    let reply = dispatcher.context.groups.submit_if(&call.caller, permitted, commit);
     call.waiting(async move {
         let results = reply.await;
         // The results have the order of the request, so we can add the ids to them.

@@ -37,7 +37,7 @@ pub(super) fn handle(
         })
         .collect();
     let command = OffsetDelete { group_id: request.group_id, topics };
-    let reply = dispatcher.context.groups.submit_if(permitted, command);
+    let reply = dispatcher.context.groups.submit_if(&call.caller, permitted, command);
     call.exclusive(async move {
         let reply = reply.await;
         OffsetDeleteResponse {

@@ -53,6 +53,8 @@ const ADMIN_CLIENT: &str = "__admin_client";
 
 /// Once a request's records have taken as long as to check so many bytes, its other batches wait for turns.
 const CHECKED_QUICKLY_BYTES_MAX: u64 = 8 << 20;
+/// While a request waits, each of its topics and partitions counts as so many bytes of other requests, which take ten times their size.
+const ENTRY_HELD_BYTES: usize = 16;
 /// Why a client has to send large batches again.
 const TOO_MUCH_WAITS: &str = "too many large batches from this client are waiting to be checked";
 const OVER_QUOTA: &str = "the client is far above its producer_byte_rate quota";
@@ -128,17 +130,22 @@ pub(super) fn handle(
         return call.ready(&response).muted(throttle_time_ms);
     }
     let questions = Questions::of(context, &access, call.version, &request);
+    let entries = |topic: &TopicData| topic.name.len() + (1 + topic.partition_data.len()) * ENTRY_HELD_BYTES;
+    client.held_bytes = call.client_name().len() + request.topic_data.iter().map(entries).sum::<usize>();
     if questions.is_empty() {
-        return append(context, call, access, request, Verified::default(), allowance);
+        let (answer, error_text_bytes) =
+            append(context, call, access, request, Verified::default(), allowance);
+        client.held_bytes += error_text_bytes;
+        return answer;
     }
     let context = Arc::clone(context);
     Answer::Exclusive(Box::pin(async move {
         let verified = questions.ask(&context).await;
-        append(&context, call, access, request, verified, allowance).response().await
+        append(&context, call, access, request, verified, allowance).0.response().await
     }))
 }
 
-/// Appends the records and gives the answer.
+/// Appends the records. Returns the answer, and the bytes of the error messages that it has so far.
 fn append(
     context: &Arc<BrokerContext>,
     call: Call,
@@ -146,10 +153,13 @@ fn append(
     request: ProduceRequest,
     verified: Verified,
     Allowance { throttle_time_ms, is_overdrawn }: Allowance,
-) -> Answer {
+) -> (Answer, usize) {
     let acks = request.acks;
     if !(-1..=1).contains(&acks) {
-        return call.ready(&refuse_all(&request, ErrorCode::InvalidRequiredAcks)).muted(throttle_time_ms);
+        return (
+            call.ready(&refuse_all(&request, ErrorCode::InvalidRequiredAcks)).muted(throttle_time_ms),
+            0,
+        );
     }
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let is_admin = call.client_name() == ADMIN_CLIENT && access.cluster(Operation::ClusterAction).is_ok();
@@ -172,10 +182,11 @@ fn append(
     let responses =
         request.topic_data.into_iter().enumerate().map(|(index, topic)| append.topic(index, topic)).collect();
     let mut response = ProduceResponse { responses, throttle_time_ms, ..Default::default() };
+    let error_text_bytes = ERROR_TEXT_BYTES_MAX - append.error_text_bytes_left;
     if append.large.is_empty() {
-        return finish(call, append, response, timeout);
+        return (finish(call, append, response, timeout), error_text_bytes);
     }
-    Answer::Exclusive(Box::pin(async move {
+    let answer = Answer::Exclusive(Box::pin(async move {
         let (context, asker) = (Arc::clone(&append.context), Asker::from(&call));
         if let Some(waits) = context.large_batches.wait_with(&asker, call.request_bytes) {
             let memory = Memory::of_process().charge(call.request_bytes);
@@ -188,7 +199,8 @@ fn append(
             append.refuse_large(&mut response);
         }
         finish(call, append, response, timeout).response().await
-    }))
+    }));
+    (answer, error_text_bytes)
 }
 
 /// Answers a request whose records are all appended or refused.
@@ -358,7 +370,8 @@ impl Append {
                 }
             })
             .collect();
-        TopicResponse { topic_id, name, partition_responses }
+        // The name is a part of the request, which must not stay in memory until the followers have answered.
+        TopicResponse { topic_id, name: name.detached(), partition_responses }
     }
 
     /// Only coordinators may write to their own topics.

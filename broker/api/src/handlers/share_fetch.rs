@@ -168,6 +168,7 @@ fn translate(
     let wait_ms = u64::try_from(request.max_wait_ms).unwrap_or(0).min(WAIT_MS_MAX);
     ShareFetch {
         reader: Default::default(),
+        caller: Default::default(),
         group_id: session.group_id.clone(),
         member_id: session.member_id.clone(),
         wait: Duration::from_millis(wait_ms),
@@ -194,6 +195,7 @@ async fn read(
     has_said: bool,
 ) -> Option<Vec<SharePartitionAnswer>> {
     fetch.reader = call.reader();
+    fetch.caller = call.caller.clone();
     let access = context.access(call);
     let mut refused = Vec::new();
     fetch.partitions.retain(|partition| match access.topic_by_id(Operation::Read, partition.0) {

@@ -11,6 +11,7 @@ use ottla_coordinator::share_group::{
     Initialization, ShareHeartbeat, ShareHeartbeatReply, ShareStateChange, ShareStateCommand,
 };
 use ottla_coordinator::share_state::{Command as StateCommand, FIRST_RECORD, NO_START_OFFSET, ShareKey};
+use ottla_coordinator_runtime::caller::Caller;
 use ottla_link::log_limit::LogLimit;
 use ottla_metadata::features::SHARE_VERSION;
 use ottla_security::turns::Asker;
@@ -48,7 +49,8 @@ pub(super) fn handle(
     }
     let (group_id, asker) = (request.group_id.detached(), Asker::from(&call));
     let heartbeat = ShareHeartbeat::from_request(request, client_of(&call));
-    let reply = context.groups.submit(heartbeat);
+    let caller = call.caller.clone();
+    let reply = context.groups.submit(&caller, heartbeat);
     call.waiting(async move {
         let mut reply = reply.await;
         if let Some(initialization) = reply.initialize.take() {
@@ -59,7 +61,7 @@ pub(super) fn handle(
                 share.spawn(async move {
                     let _place = context.initializations.first_in_queue(&asker).await;
                     let _turn = context.initializations.next().await;
-                    initialize(&context, group_id, initialization).await;
+                    initialize(&context, &caller, group_id, initialization).await;
                     drop(waiting);
                 });
             }
@@ -69,7 +71,12 @@ pub(super) fn handle(
 }
 
 /// Has the share coordinator keep share-partitions, and tells the group of those that it does.
-async fn initialize(context: &BrokerContext, group_id: Text, initialization: Initialization) {
+async fn initialize(
+    context: &BrokerContext,
+    caller: &Caller,
+    group_id: Text,
+    initialization: Initialization,
+) {
     let Initialization { state_epoch, by_reset, from_first_record } = initialization;
     let keys = |partitions: Partitions, start_offset: i64| {
         let keys = partitions.into_iter().flat_map(|(topic_id, numbers)| {
@@ -81,7 +88,7 @@ async fn initialize(context: &BrokerContext, group_id: Text, initialization: Ini
     let all = [keys(by_reset, NO_START_OFFSET), keys(from_first_record, FIRST_RECORD)].concat();
     let questions = all.into_iter().map(|(key, start_offset)| async move {
         let command = StateCommand::Initialize { state_epoch, start_offset };
-        let outcome = context.share.persist(&key, &command).await;
+        let outcome = context.share.persist_for(caller, &key, &command).await;
         (key, outcome)
     });
     let outcomes: Vec<_> =
@@ -89,7 +96,7 @@ async fn initialize(context: &BrokerContext, group_id: Text, initialization: Ini
     let mut initialized = Partitions::new();
     for (key, outcome) in outcomes {
         match outcome {
-            Ok(_) => {
+            Ok(()) => {
                 initialized.entry(key.topic_id).or_default().insert(key.partition);
             }
             Err(refused) => {
@@ -106,7 +113,7 @@ async fn initialize(context: &BrokerContext, group_id: Text, initialization: Ini
     }
     let change = ShareStateChange::Initialized { partitions: initialized, create: false };
     let command = ShareStateCommand { group_id: group_id.clone(), must_be_empty: false, change };
-    let reply = context.groups.submit(command).await;
+    let reply = context.groups.submit(caller, command).await;
     static UNTOLD: LogLimit = LogLimit::of_events();
     if reply != ErrorCode::None
         && let Some(left_out) = UNTOLD.line(&group_id)

@@ -51,7 +51,7 @@ pub(super) fn handle(
     }
     let context = Arc::clone(context);
     let at = call.clone();
-    let reply = context.groups.submit(heartbeat);
+    let reply = context.groups.submit(&call.caller, heartbeat);
     call.waiting(async move {
         let mut reply = *reply.await;
         if !reply.missing.is_empty() {
@@ -204,7 +204,7 @@ mod tests {
             let sinks = BTreeSet::from([Text::from(name)]);
             let subtopology = Subtopology { repartition_sink_topics: sinks, ..Subtopology::default() };
             let subtopologies = [(Text::from("0"), subtopology)].into_iter().collect();
-            check_topics(&Access::everything(), &Topology { epoch: 0, subtopologies })
+            check_topics(&Access::everything(), &Topology::new(0, subtopologies))
         };
         assert_eq!(check("words"), Ok(()));
         for (name, said) in [("__consumer_offsets", "prohibited"), ("a word", "not valid topic names")] {

@@ -14,6 +14,6 @@ pub(super) fn handle(
 ) -> Answer {
     let permitted = dispatcher.context.access(&call).group(Operation::Read, &request.group_id);
     let command = Sync::from_request(request, call.version);
-    let reply = dispatcher.context.groups.submit_if(permitted, command);
+    let reply = dispatcher.context.groups.submit_if(&call.caller, permitted, command);
     call.waiting(async move { reply.await.into_response() })
 }

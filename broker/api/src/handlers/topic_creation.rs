@@ -8,12 +8,16 @@ use ottla_proto::controller as proto;
 use ottla_wire::error_code::ErrorCode;
 
 use super::Call;
-use super::forward::submit;
+use super::forward::{Requester, submit, submit_in_turn};
 use crate::context::BrokerContext;
 use crate::quotas::changes;
 
 /// Topics that may be made.
-pub(super) struct TopicCreation(proto::CreateTopics);
+pub(super) struct TopicCreation {
+    command: proto::CreateTopics,
+    /// `None`: the cluster itself, which waits for no turn.
+    requester: Option<Requester>,
+}
 
 /// What a client's quota leaves of the topics that it wants.
 pub(super) struct WithinQuota {
@@ -27,7 +31,7 @@ pub(super) struct WithinQuota {
 impl TopicCreation {
     /// Of topics that the cluster needs for itself: nobody's quota counts.
     pub(super) fn of_cluster(topics: Vec<proto::NewTopic>) -> Self {
-        Self(proto::CreateTopics { validate_only: false, topics })
+        Self { command: proto::CreateTopics { validate_only: false, topics }, requester: None }
     }
 
     /// Of topics that a client wants. `is_strict`: those above its quota are refused; a client that does not know the refusal is only
@@ -38,9 +42,9 @@ impl TopicCreation {
         is_strict: bool,
         mut command: proto::CreateTopics,
     ) -> WithinQuota {
-        let mut refused = Vec::new();
+        let (mut refused, requester) = (Vec::new(), Some(Requester::from(call)));
         if command.validate_only {
-            return WithinQuota { creation: Self(command), refused, throttle_time_ms: 0 };
+            return WithinQuota { creation: Self { command, requester }, refused, throttle_time_ms: 0 };
         }
         let default = get_i32(&context.options.properties, "num.partitions");
         let mut mutations = context.quotas.mutations(&call.principal, call.client_name(), is_strict);
@@ -51,7 +55,11 @@ impl TopicCreation {
             }
             is_admitted
         });
-        WithinQuota { creation: Self(command), refused, throttle_time_ms: mutations.throttle_time_ms() }
+        WithinQuota {
+            creation: Self { command, requester },
+            refused,
+            throttle_time_ms: mutations.throttle_time_ms(),
+        }
     }
 
     /// Has the controller make them and waits until this broker knows them; one outcome for each.
@@ -60,9 +68,13 @@ impl TopicCreation {
         context: &BrokerContext,
         patience: Duration,
     ) -> Result<Vec<proto::CreatedTopic>, (ErrorCode, String)> {
-        if self.0.topics.is_empty() {
+        if self.command.topics.is_empty() {
             return Ok(Vec::new());
         }
-        Ok(submit(context, self.0, patience).await?.topics)
+        let reply = match &self.requester {
+            Some(requester) => submit_in_turn(context, requester, self.command, patience).await,
+            None => submit(context, self.command, patience).await,
+        };
+        Ok(reply?.topics)
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use ottla_coordinator::group::{OffsetCommit, TopicPartition};
 use ottla_coordinator::transaction::verification::error_for_txn_offset_commit;
+use ottla_coordinator_runtime::caller::Caller;
 use ottla_coordinator_runtime::transactions::verification::Question;
 use ottla_metadata::internal_topics::CONSUMER_OFFSETS;
 use ottla_wire::error_code::ErrorCode;
@@ -32,12 +33,14 @@ pub(super) fn handle(
     let context = Arc::clone(&dispatcher.context);
     let version = call.version;
     let access = context.access(&call);
-    call.exclusive(async move { commit(&context, &access, version, request).await })
+    let caller = call.caller.clone();
+    call.exclusive(async move { commit(&context, &access, &caller, version, request).await })
 }
 
 async fn commit(
     context: &BrokerContext,
     access: &Access,
+    caller: &Caller,
     version: i16,
     request: TxnOffsetCommitRequest,
 ) -> TxnOffsetCommitResponse {
@@ -82,7 +85,7 @@ async fn commit(
             return refused(&commit, &ids, error);
         }
     }
-    let results = context.groups.submit(commit).await;
+    let results = context.groups.submit(caller, commit).await;
     // The results have the order of the request.
     let topics = results
         .into_iter()

@@ -167,7 +167,7 @@ fn groups(encoder: &mut DescriptorEncoder<'_>, context: &BrokerContext) -> Resul
         "Limit on the memory for the members of groups (ottla.group.memory.bytes)",
         whole(max),
     )?;
-    let (used, max) = context.groups.offsets_memory().used_and_max();
+    let (used, max) = context.groups.offsets_memory().needed_and_max();
     gauge(
         encoder,
         "committed_offsets_memory_bytes",

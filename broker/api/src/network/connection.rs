@@ -497,7 +497,8 @@ impl Connection {
     }
 
     /// Queues what comes of a request, be it that the connection ends.
-    fn take(&mut self, answer: Answer, asked: Asked) -> Result<(), Ending> {
+    fn take(&mut self, answer: Answer, mut asked: Asked) -> Result<(), Ending> {
+        asked.held_bytes = asked.held_bytes.max(std::mem::take(&mut self.client.held_bytes));
         self.exclusive |= matches!(answer, Answer::Exclusive(_));
         match answer {
             Answer::Ready(response) if self.waiting.is_empty() => {

@@ -33,7 +33,7 @@ pub(super) fn is_steady(api: i16) -> bool {
 #[derive(Clone, Copy)]
 pub(super) struct Asked {
     api: i16,
-    /// What the request takes while it waits. The records of a Produce request are in the log by then.
+    /// What the request takes while it waits. The records of a Produce request are in the log by then, and its handler counts the rest.
     pub(super) held_bytes: usize,
 }
 

@@ -29,8 +29,8 @@ const SLICES_MAX: usize = 64;
 /// Most bytes for one `sendfile(2)`.
 const SENDFILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// Bytes of a file to read at a time for an encrypted socket.
-const TLS_CHUNK_BYTES: u64 = 256 * 1024;
+/// Bytes of a file to read at a time, for an encrypted socket or from the disk. They stay in memory until the client takes them.
+const CHUNK_BYTES: u64 = 256 * 1024;
 
 /// A range of a file that belongs to an answer.
 #[derive(Debug, Clone)]
@@ -151,7 +151,7 @@ impl Outbox {
     /// Reads the beginning of a file range that is next.
     async fn load_front(&mut self) -> io::Result<()> {
         let Some(Piece::File(range)) = self.pieces.front_mut() else { return Ok(()) };
-        let length = range.length.min(TLS_CHUNK_BYTES);
+        let length = range.length.min(CHUNK_BYTES);
         let chunk = FileRange { length, ..range.clone() };
         let bytes = read_range(chunk).await?;
         range.position += length;
@@ -168,9 +168,7 @@ impl Outbox {
             let result = match front {
                 Piece::Memory(_) => self.write_memory(socket),
                 Piece::File(range) if range.length < SENDFILE_BYTES_MIN || !is_cached(range) => {
-                    let range = range.clone();
-                    let bytes = read_range(range).await?;
-                    self.pieces[0] = Piece::Memory(bytes);
+                    self.load_front().await?;
                     continue;
                 }
                 Piece::File(_) => self.send_file(socket),
@@ -275,7 +273,7 @@ fn is_cached(range: &FileRange) -> bool {
 
 async fn read_range(range: FileRange) -> io::Result<Bytes> {
     let length = usize::try_from(range.length).map_err(io::Error::other)?;
-    if range.length <= TLS_CHUNK_BYTES && is_cached(&range) {
+    if range.length <= CHUNK_BYTES && is_cached(&range) {
         return read_now(&range, length);
     }
     tokio::task::spawn_blocking(move || read_now(&range, length)).await.map_err(io::Error::other)?

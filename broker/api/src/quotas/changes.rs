@@ -2,12 +2,15 @@
 //! admin plane, which serves the gRPC port and the console, use the same numbers.
 //!
 //! As in Kafka, topics count with their partitions (KIP-599). Settings and delegation tokens count once each, because clients without
-//! a right on the cluster can change those too.
+//! a right on the cluster can change those too. Long settings count more.
 
 use ottla_metadata::image::{MetadataImage, TopicId, TopicImage};
 use ottla_proto::controller as proto;
 use ottla_proto::controller::command::Command;
 use uuid::Uuid;
+
+/// The settings of a resource count once more for so many bytes that all nodes get.
+const SETTINGS_BYTES_PER_CHANGE: usize = 16 * 1024;
 
 fn number(count: usize) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
@@ -32,6 +35,13 @@ pub fn of_new_partitions(image: &MetadataImage, topic: &str, count: i32) -> u32 
     u32::try_from(count).unwrap_or(0).saturating_sub(of_deleted_topic(image.topic_by_name(topic)))
 }
 
+/// The settings of one resource, from their names and values. The record of each repeats the name of the resource.
+pub fn of_settings<'a>(resource: &str, settings: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> u32 {
+    let bytes: usize =
+        settings.map(|(name, value)| resource.len() + name.len() + value.map_or(0, str::len)).sum();
+    number(1 + bytes / SETTINGS_BYTES_PER_CHANGE)
+}
+
 /// All that a command changes.
 pub fn of_command(command: &Command, image: &MetadataImage, default_partitions: i32) -> u32 {
     let sum = |counts: &mut dyn Iterator<Item = u32>| counts.fold(0, u32::saturating_add);
@@ -52,7 +62,11 @@ pub fn of_command(command: &Command, image: &MetadataImage, default_partitions: 
         Command::CreatePartitions(command) => {
             sum(&mut command.topics.iter().map(|topic| of_new_partitions(image, &topic.name, topic.count)))
         }
-        Command::AlterConfigs(command) => number(command.resources.len()),
+        Command::AlterConfigs(command) => sum(&mut command.resources.iter().map(|resource| {
+            let settings =
+                resource.changes.iter().map(|change| (change.name.as_str(), change.value.as_deref()));
+            of_settings(&resource.resource_name, settings)
+        })),
         Command::CreateDelegationToken(_)
         | Command::RenewDelegationToken(_)
         | Command::ExpireDelegationToken(_) => 1,
@@ -109,5 +123,12 @@ mod tests {
         let resources = vec![proto::ConfigAlteration::default(); 3];
         let configs = proto::AlterConfigs { resources, ..Default::default() };
         assert_eq!(count(Command::AlterConfigs(configs)), 3);
+    }
+
+    #[test]
+    fn settings_count_with_the_bytes_of_their_records() {
+        let settings = || std::iter::repeat_n(("name", Some("value")), 20);
+        assert_eq!(of_settings("orders", settings()), 1);
+        assert_eq!(of_settings(&"g".repeat(8_192), settings()), 11);
     }
 }

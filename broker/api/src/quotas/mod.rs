@@ -9,18 +9,21 @@
 //! | [`rate`] | measures rates (pure) |
 //! | [`limits`] | finds the limit for a client |
 //! | `changes` | counts what a command changes in the metadata |
+//! | `measures` | limits the number of measures |
 //! | `request` | counts the time that a handler needed |
 //! | `throttle` | writes the throttle time into an encoded answer |
+//! | `written` | counts what the coordinators write for a client |
 //!
 //! [`Quotas`] compares what clients have used recently with their limits.
 
 pub mod changes;
 pub mod limits;
+mod measures;
 pub mod rate;
 mod request;
 mod throttle;
+mod written;
 
-use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -30,13 +33,14 @@ use ottla_metadata::image::{MetadataDelta, MetadataImage};
 use parking_lot::Mutex;
 
 pub use limits::{QuotaKind, QuotaLimits, Sharers};
+use measures::Measures;
 use ottla_security::Principal;
 use rate::{Rate, TokenBucket, Windows};
 pub use request::RequestCharge;
 pub use throttle::{tell, tell_later};
+pub use written::WriteCharge;
+use written::Writers;
 
-/// Measures that are kept. Client ids are made up by clients: when all are in use, further ones share one measure.
-const MEASURES_MAX: usize = 100_000;
 /// What is remembered of a debt, as a multiple of the burst: one request far above the limit keeps those who share it quiet for no
 /// longer than that, by default a minute.
 const DEBT_MAX: f64 = 6.0;
@@ -46,8 +50,6 @@ const OVERDRAFT_MAX: f64 = 3.0;
 const MUTATION_DEBT_MS_MAX: i32 = 60_000;
 /// What is remembered of a debt of time or connections, whose pauses are short.
 const SHORT_DEBT_MAX: f64 = 1.0;
-/// Measures of addresses that are kept; when all are in use, further addresses share one.
-const ADDRESSES_MAX: usize = 100_000;
 
 /// The windows of a node's quotas.
 #[derive(Debug, Clone, Copy, Default)]
@@ -58,15 +60,18 @@ pub struct QuotaWindows {
     pub controller: Windows,
 }
 
-type Measures<M> = Mutex<HashMap<(QuotaKind, Sharers), M>>;
+/// A user has a number of measures for each kind of quota.
+type OfClients<M> = Mutex<Measures<(QuotaKind, Sharers), (QuotaKind, Arc<str>), M>>;
 
 /// Measures what clients do and says how long they must be quiet.
 pub struct Quotas {
     limits: ArcSwap<QuotaLimits>,
     windows: QuotaWindows,
-    rates: Measures<Rate>,
-    buckets: Measures<TokenBucket>,
-    addresses: Mutex<HashMap<Option<IpAddr>, Rate>>,
+    rates: OfClients<Rate>,
+    buckets: OfClients<TokenBucket>,
+    addresses: Mutex<Measures<IpAddr, (), Rate>>,
+    /// What the coordinators have written.
+    written: Mutex<Measures<Writers, Arc<str>, Rate>>,
     started: Instant,
 }
 
@@ -78,7 +83,8 @@ impl Quotas {
             windows,
             rates: Mutex::default(),
             buckets: Mutex::default(),
-            addresses: Mutex::default(),
+            addresses: Mutex::new(Measures::without_users()),
+            written: Mutex::default(),
             started: Instant::now(),
         })
     }
@@ -88,10 +94,13 @@ impl Quotas {
     pub fn publish(&self, limits: QuotaLimits) {
         let limits = Arc::new(limits);
         self.limits.store(Arc::clone(&limits));
-        self.rates.lock().retain(|(kind, sharers), _| limits.is_limit_of(*kind, sharers));
-        self.buckets.lock().retain(|(kind, sharers), _| limits.is_limit_of(*kind, sharers));
-        let is_limited = |address: &IpAddr| limits.address_limit(*address).is_some();
-        self.addresses.lock().retain(|address, _| address.as_ref().is_none_or(is_limited));
+        self.rates.lock().retain(|(kind, sharers)| limits.is_limit_of(*kind, sharers));
+        self.buckets.lock().retain(|(kind, sharers)| limits.is_limit_of(*kind, sharers));
+        self.written.lock().retain(|writers| match writers {
+            Writers::OfQuota(sharers) => limits.is_limit_of(QuotaKind::Produce, sharers),
+            Writers::Client(_) => true,
+        });
+        self.addresses.lock().retain(|address| limits.address_limit(*address).is_some());
     }
 
     /// Takes the limits of the next image. `delta` is what changed; `None`: everything may have.
@@ -189,7 +198,7 @@ impl Quotas {
         let (now_ms, windows) = (self.now_ms(), self.windows.client);
         let mut rates = self.rates.lock();
         let is_idle = |rate: &Rate| now_ms.saturating_sub(rate.last_ms()) >= windows.memory_ms();
-        let rate = entry(&mut rates, (kind, sharers), MEASURES_MAX, (kind, Sharers::default()), is_idle);
+        let rate = rates.entry((kind, sharers), || (kind, Arc::clone(&principal.name)), now_ms, is_idle);
         charge(rate, limit, now_ms, windows)
     }
 
@@ -197,7 +206,13 @@ impl Quotas {
     pub fn mutations(self: &Arc<Self>, principal: &Principal, client_id: &str, strict: bool) -> Mutations {
         let limits = self.limits.load();
         let limit = limits.limit(QuotaKind::ControllerMutation, &principal.name, client_id);
-        Mutations { quotas: Arc::clone(self), limit, strict, throttle_time_ms: 0 }
+        Mutations {
+            quotas: Arc::clone(self),
+            user: Arc::clone(&principal.name),
+            limit,
+            strict,
+            throttle_time_ms: 0,
+        }
     }
 
     /// Counts a new connection of an address; `false`: it is one too many.
@@ -207,32 +222,16 @@ impl Quotas {
         let (now_ms, windows) = (self.now_ms(), self.windows.client);
         let mut addresses = self.addresses.lock();
         let is_idle = |rate: &Rate| now_ms.saturating_sub(rate.last_ms()) >= windows.memory_ms();
-        let rate = entry(&mut addresses, Some(address), ADDRESSES_MAX, None, is_idle);
+        let rate = addresses.entry(address, || (), now_ms, is_idle);
         // One that is not served does not make the next wait longer.
         rate.try_charge(1.0, limit, now_ms, windows) == 0
     }
 }
 
-/// The measure of a key. When there are too many, idle ones go; when none is idle, the shared one is used.
-fn entry<K: Eq + std::hash::Hash, M: Default>(
-    measures: &mut HashMap<K, M>,
-    key: K,
-    max: usize,
-    shared: K,
-    is_idle: impl Fn(&M) -> bool,
-) -> &mut M {
-    if measures.len() >= max && !measures.contains_key(&key) {
-        measures.retain(|_, measure| !is_idle(measure));
-        if measures.len() >= max {
-            return measures.entry(shared).or_default();
-        }
-    }
-    measures.entry(key).or_default()
-}
-
 /// The changes of one request to the metadata (KIP-599).
 pub struct Mutations {
     quotas: Arc<Quotas>,
+    user: Arc<str>,
     limit: Option<(f64, Sharers)>,
     /// The client's version of the request knows THROTTLING_QUOTA_EXCEEDED; an older one is slowed down first.
     strict: bool,
@@ -248,7 +247,7 @@ impl Mutations {
         let is_idle = |bucket: &TokenBucket| now_ms.saturating_sub(bucket.last_ms()) >= windows.memory_ms();
         let kind = QuotaKind::ControllerMutation;
         let key = (kind, sharers.clone());
-        let bucket = entry(&mut buckets, key, MEASURES_MAX, (kind, Sharers::default()), is_idle);
+        let bucket = buckets.entry(key, || (kind, Arc::clone(&self.user)), now_ms, is_idle);
         self.throttle_time_ms = bucket.throttle_time_ms(*limit, now_ms, windows);
         if self.throttle_time_ms > if self.strict { 0 } else { MUTATION_DEBT_MS_MAX } {
             return false;
@@ -392,13 +391,15 @@ mod tests {
     }
 
     #[test]
-    fn made_up_client_ids_do_not_fill_the_memory() {
-        let mut measures = HashMap::new();
-        for at in 0..100 {
-            *entry(&mut measures, at, 10, -1, |_: &u32| false) += 1;
+    fn the_client_ids_of_one_user_do_not_put_another_into_debt() {
+        let quotas = limited(&[("client-id", None)], "producer_byte_rate", 10_000.0);
+        let (eve, bob) = (Principal::user("eve"), Principal::user("bob"));
+        let produce =
+            |user, client_id: &str, bytes| quotas.count_bytes(QuotaKind::Produce, user, client_id, bytes);
+        for number in 0..100_000 {
+            produce(&eve, &number.to_string(), 1);
         }
-        assert_eq!((measures.len(), measures[&-1]), (11, 90));
-        *entry(&mut measures, 100, 10, -1, |_| true) += 1;
-        assert_eq!(measures.len(), 1);
+        assert!(produce(&eve, "one more", 1_000_000) > 0);
+        assert_eq!(produce(&bob, "new", 1), 0);
     }
 }

@@ -13,6 +13,7 @@ use super::state::TopicPartition;
 use super::sync::PendingAssignment;
 use super::{GroupCoordinator, Turn};
 use crate::consumer_group::ConsumerHeartbeatReply;
+use crate::memory;
 use crate::share_group::ShareHeartbeatReply;
 use crate::streams_group::StreamsHeartbeatReply;
 
@@ -31,6 +32,8 @@ pub(super) struct PendingAppend {
     pub(super) followers: Vec<(RequestToken, Reply)>,
     /// Its part of the tombstones on their way.
     pub(super) tombstones_bytes: usize,
+    /// Estimated memory for the offsets that it commits.
+    offsets_bytes: usize,
 }
 
 /// What follows from an append's fate.
@@ -74,6 +77,13 @@ impl Turn<'_> {
             ways.all += 1;
             ways.transactional += u32::from(transaction.is_some());
         }
+        let commits = !partitions.is_empty() && records.iter().all(|record| record.value.is_some());
+        let mut offsets_bytes = 0;
+        if commits {
+            offsets_bytes =
+                memory::of_committing(records.len(), records.iter().map(CoordinatorRecord::bytes).sum());
+            *self.machinery.committing_bytes.entry(group.id.clone()).or_default() += offsets_bytes;
+        }
         let pending = PendingAppend {
             group: group.id.clone(),
             partitions,
@@ -82,6 +92,7 @@ impl Turn<'_> {
             ahead: Vec::new(),
             followers: Vec::new(),
             tombstones_bytes: 0,
+            offsets_bytes,
         };
         self.machinery.pending.insert(ticket, pending);
         self.effects.appends.push(Append { ticket, records, transaction });
@@ -89,6 +100,11 @@ impl Turn<'_> {
 }
 
 impl GroupCoordinator {
+    /// The group that a pending append is about.
+    pub fn group_of(&self, ticket: Ticket) -> Option<&Text> {
+        self.machinery.pending.get(&ticket).map(|pending| &pending.group)
+    }
+
     /// The records of this append are committed and have been applied.
     pub fn committed(&mut self, now: Now, ticket: Ticket, effects: &mut Effects) {
         self.settle(now, ticket, None, effects);
@@ -132,6 +148,12 @@ impl GroupCoordinator {
 
     fn settle(&mut self, now: Now, ticket: Ticket, error: Option<ErrorCode>, effects: &mut Effects) {
         let Some(pending) = self.machinery.pending.remove(&ticket) else { return };
+        if let Some(bytes) = self.machinery.committing_bytes.get_mut(&pending.group) {
+            *bytes -= pending.offsets_bytes;
+            if *bytes == 0 {
+                self.machinery.committing_bytes.remove(&pending.group);
+            }
+        }
         if let Some(group) = self.groups.get_mut(&pending.group) {
             group.appends_in_flight -= 1;
             for partition in &pending.partitions {

@@ -38,6 +38,13 @@ pub struct CoordinatorRecord {
     pub value: Option<Bytes>,
 }
 
+impl CoordinatorRecord {
+    /// The size of its key and value.
+    pub fn bytes(&self) -> usize {
+        self.key.len() + self.value.as_ref().map_or(0, Bytes::len)
+    }
+}
+
 /// The producer in whose transaction records are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Transaction {
@@ -69,6 +76,8 @@ pub struct Effects {
     pub replies: Vec<(RequestToken, Reply)>,
     /// Groups that may have changed, each with the memory that its members need now, in bytes. An estimate.
     pub memory: Vec<(Text, usize)>,
+    /// Likewise for what the groups themselves and their offsets need, also those that are not committed yet.
+    pub offsets_memory: Vec<(Text, usize)>,
 }
 
 /// A request that may change something.

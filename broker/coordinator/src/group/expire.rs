@@ -48,7 +48,9 @@ impl GroupCoordinator {
         group_id: &Text,
         effects: &mut Effects,
     ) {
-        let mut covered = covered(self.durable.group(group_id), |_| true);
+        // A refusal must be cheap, and a group can have very many offsets.
+        let is_empty = self.groups.get(group_id).is_some_and(LiveGroup::is_empty);
+        let mut covered = covered(self.durable.group(group_id).filter(|_| is_empty), |_| true);
         let found = self.with_group(now, effects, group_id, |turn, group| {
             if !group.is_empty() {
                 turn.reply(token, Reply::DeleteGroup(ErrorCode::NonEmptyGroup));

@@ -12,7 +12,7 @@
 //!    [`GroupCoordinator::timed_out`] answers the clients, and the append stays pending.
 //! 5. Set a timer for [`GroupCoordinator::next_deadline_ms`], then call [`GroupCoordinator::tick`].
 //! 6. To limit the memory that members need, add up [`Effects::memory`] and say with [`GroupCoordinator::set_memory_left`] how much
-//!    more there is. For committed offsets, use [`DurableState::memory_bytes`] and [`GroupCoordinator::set_offsets_bytes_left`].
+//!    more there is. For committed offsets, use [`Effects::offsets_memory`] and [`GroupCoordinator::set_offsets_bytes_left`].
 //! 7. When this node no longer leads, call [`GroupCoordinator::resign`].
 //!
 //! Only committed records change the durable state ([`DurableState`]), so an answer that comes from it is never taken back. The
@@ -161,6 +161,8 @@ struct Machinery {
     pending: BTreeMap<Ticket, PendingAppend>,
     tickets: u64,
     tombstones: Tombstones,
+    /// Estimated memory for the offsets in pending appends, by group. Otherwise a client could send any number before the first counts.
+    committing_bytes: BTreeMap<Text, usize>,
     /// The topics there are.
     topics: Arc<TopicsView>,
     /// Whether they have been told: a group that took none for all would take everything from its members.
@@ -225,7 +227,7 @@ impl GroupCoordinator {
         self.machinery.memory_left = Some(bytes);
     }
 
-    /// How many bytes new offsets and their groups may need beside what [`DurableState::memory_bytes`] says, from the next step on. Offsets that
+    /// How many bytes new offsets and their groups may need beside what [`Effects::offsets_memory`] has told, from the next step on. Offsets that
     /// would need more are refused with POLICY_VIOLATION.
     pub fn set_offsets_bytes_left(&mut self, bytes: usize) {
         self.offsets_bytes_left = bytes;
@@ -252,6 +254,15 @@ impl GroupCoordinator {
         self.durable.apply_marker(offset, producer_id, commit);
     }
 
+    /// As [`Self::apply_marker`], for the leader: it also tells what the groups of the transaction need now.
+    pub fn marker_committed(&mut self, offset: i64, producer_id: i64, commit: bool, effects: &mut Effects) {
+        let groups = self.durable.groups_of(producer_id);
+        self.apply_marker(offset, producer_id, commit);
+        for id in &groups {
+            self.weigh(id, effects);
+        }
+    }
+
     /// Leadership begins: the log is applied to its end. Members of stable groups keep their generation and have one
     /// session timeout to show up.
     pub fn lead(&mut self, now: Now, effects: &mut Effects) {
@@ -260,6 +271,7 @@ impl GroupCoordinator {
         self.machinery.timers.clear();
         self.machinery.pending.clear();
         self.machinery.tombstones = Tombstones::default();
+        self.machinery.committing_bytes.clear();
         for (id, durable) in self.durable.groups() {
             self.groups.insert(id.clone(), LiveGroup::from_durable(id.clone(), durable));
         }
@@ -284,6 +296,7 @@ impl GroupCoordinator {
     pub fn resign(&mut self, effects: &mut Effects) {
         self.leading = false;
         self.machinery.tombstones = Tombstones::default();
+        self.machinery.committing_bytes.clear();
         let error = ErrorCode::NotCoordinator;
         for (_, pending) in std::mem::take(&mut self.machinery.pending) {
             let followers = pending.followers.into_iter();
@@ -368,11 +381,17 @@ impl GroupCoordinator {
         Some(result)
     }
 
-    /// Tells what the members of a group need now.
+    /// Tells what a group needs now for its members and for its offsets.
     fn weigh(&self, id: &Text, effects: &mut Effects) {
         // Not the id that was given: that may be a part of a large request.
         let found = self.groups.get_key_value(id).map(|(id, group)| (id.clone(), group.memory_bytes()));
-        effects.memory.push(found.unwrap_or_else(|| (records::own(id), 0)));
+        let is_there = found.is_some() || self.durable.group(id).is_some();
+        let (id, members_bytes) = found.unwrap_or_else(|| (records::own(id), 0));
+        let group_bytes = if is_there { crate::memory::of_group(&id) } else { 0 };
+        let committing_bytes = self.machinery.committing_bytes.get(&id).copied().unwrap_or(0);
+        let bytes = group_bytes + self.durable.offsets_bytes(&id) + committing_bytes;
+        effects.offsets_memory.push((id.clone(), bytes));
+        effects.memory.push((id, members_bytes));
     }
 
     /// Makes the group if it is not there.

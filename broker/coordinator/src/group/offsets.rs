@@ -78,7 +78,8 @@ impl GroupCoordinator {
         let group = self.durable.group(&command.group_id);
         let for_group = if group.is_some() { 0 } else { memory::of_group(&command.group_id) };
         let of_topic = |(topic, offsets): &(Text, Vec<OffsetToCommit>)| {
-            offsets.iter().map(|offset| needed(topic, offset)).sum::<usize>()
+            let valid = offsets.iter().filter(|offset| offset.error == ErrorCode::None);
+            valid.map(|offset| needed(topic, offset)).sum::<usize>()
         };
         if for_group + command.topics.iter().map(of_topic).sum::<usize>() <= self.offsets_bytes_left {
             return;
@@ -190,17 +191,18 @@ impl GroupCoordinator {
         effects: &mut Effects,
     ) {
         let refuse = |error| Reply::OffsetDelete(OffsetDeleteReply { error, topics: Vec::new() });
-        let covered = |id: &Text| {
-            self.durable.group(id).map(|group| {
-                group
-                    .offsets
-                    .keys()
-                    .chain(group.pending.keys())
-                    .cloned()
-                    .collect::<BTreeSet<TopicPartition>>()
-            })
-        };
-        let durable = covered(&command.group_id).unwrap_or_default();
+        // Only those that the request names: the group can have far more.
+        let mut durable = BTreeSet::new();
+        if let Some(group) = self.durable.group(&command.group_id) {
+            for TopicResult { topic, partitions } in &command.topics {
+                let valid = partitions.iter().filter(|(_, error)| *error == ErrorCode::None);
+                let keys = valid
+                    .map(|(partition, _)| TopicPartition { topic: topic.clone(), partition: *partition });
+                durable.extend(
+                    keys.filter(|key| group.offsets.contains_key(key) || group.pending.contains_key(key)),
+                );
+            }
+        }
         let found = self.with_group(now, effects, &command.group_id, |turn, group| {
             if let Err(error) = turn.delete_offsets(group, token, &command, &durable) {
                 turn.reply(token, refuse(error));
@@ -298,9 +300,11 @@ impl Turn<'_> {
         }
         let mut results = Vec::with_capacity(command.topics.len());
         let (mut records, mut partitions) = (Vec::new(), Vec::new());
-        let mut seen = BTreeSet::new();
+        let (mut seen, mut subscriptions) = (BTreeSet::new(), std::collections::BTreeMap::new());
         for TopicResult { topic, partitions: asked } in &command.topics {
-            let subscribed = group.is_subscribed(topic);
+            // The answer can take a look at each pattern of the group, and a request can name a topic a million times.
+            let subscribed = asked.iter().any(|(_, error)| *error == ErrorCode::None)
+                && *subscriptions.entry(topic).or_insert_with(|| group.is_subscribed(topic));
             let mut codes = Vec::with_capacity(asked.len());
             for (partition, error) in asked {
                 let error = match error {
@@ -309,8 +313,8 @@ impl Turn<'_> {
                 };
                 codes.push((*partition, error));
                 let key = TopicPartition { topic: topic.clone(), partition: *partition };
-                let there = durable.contains(&key) || group.in_flight.contains_key(&key);
-                if error == ErrorCode::None && there && seen.insert((topic, *partition)) {
+                let is_there = || durable.contains(&key) || group.in_flight.contains_key(&key);
+                if error == ErrorCode::None && is_there() && seen.insert((topic, *partition)) {
                     let record = records::offset_tombstone(&group.id, &key);
                     records.push(record.map_err(|_| ErrorCode::UnknownServerError)?);
                     partitions.push(TopicPartition { topic: own(topic), partition: *partition });

@@ -4,7 +4,6 @@
 //! Offsets of an open transaction are kept by producer until its marker arrives (KIP-98). If a partition has two commits, the one
 //! that is later in the log counts, even if the earlier one belongs to a transaction whose marker comes last.
 
-use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
@@ -105,6 +104,8 @@ pub struct DurableGroup {
     pub offsets: BTreeMap<TopicPartition, CommittedOffset>,
     /// The producers with an open transaction that commits an offset of the partition.
     pub pending: BTreeMap<TopicPartition, BTreeSet<i64>>,
+    /// Estimated memory for its offsets, those of open transactions included.
+    offsets_bytes: usize,
 }
 
 /// Everything that the log of one coordinator partition says.
@@ -113,8 +114,6 @@ pub struct DurableState {
     groups: BTreeMap<Text, DurableGroup>,
     /// Offsets of open transactions, by producer id.
     transactions: BTreeMap<i64, BTreeMap<(Text, TopicPartition), CommittedOffset>>,
-    /// Estimated memory for the groups and their offsets, those of open transactions included.
-    bytes: usize,
 }
 
 impl DurableState {
@@ -144,7 +143,20 @@ impl DurableState {
 
     /// Estimated memory for the groups and their offsets, also for offsets of open transactions, but not for members.
     pub fn memory_bytes(&self) -> usize {
-        self.bytes
+        self.groups.iter().map(|(id, group)| memory::of_group(id) + group.offsets_bytes).sum()
+    }
+
+    /// Likewise for the offsets of one group.
+    pub(super) fn offsets_bytes(&self, group_id: &str) -> usize {
+        self.groups.get(group_id).map_or(0, |group| group.offsets_bytes)
+    }
+
+    /// The groups for which a producer's open transaction commits offsets.
+    pub(super) fn groups_of(&self, producer_id: i64) -> Vec<Text> {
+        let staged = self.transactions.get(&producer_id).into_iter().flat_map(BTreeMap::keys);
+        let mut groups: Vec<Text> = staged.map(|(group, _)| group.clone()).collect();
+        groups.dedup();
+        groups
     }
 
     /// How many groups there are.
@@ -196,8 +208,8 @@ impl DurableState {
             self.transactions.insert(producer_id, later);
         }
         for ((group, partition), committed) in ended {
-            self.bytes -= committed.memory_bytes(&group, &partition);
             if let Some(found) = self.groups.get_mut(&group) {
+                found.offsets_bytes -= committed.memory_bytes(&group, &partition);
                 if let Some(producers) = found.pending.get_mut(&partition) {
                     producers.remove(&producer_id);
                     if producers.is_empty() {
@@ -261,20 +273,14 @@ impl DurableState {
 
     /// The group, which is made if it is not there.
     fn group_mut(&mut self, group: Text) -> &mut DurableGroup {
-        match self.groups.entry(group) {
-            Entry::Occupied(there) => there.into_mut(),
-            Entry::Vacant(vacant) => {
-                self.bytes += memory::of_group(vacant.key());
-                vacant.insert(DurableGroup::default())
-            }
-        }
+        self.groups.entry(group).or_default()
     }
 
     fn put(&mut self, group: Text, partition: TopicPartition, committed: CommittedOffset) {
-        self.bytes += committed.memory_bytes(&group, &partition);
-        let offsets = &mut self.group_mut(group.clone()).offsets;
-        let old = offsets.insert(partition.clone(), committed);
-        self.bytes -= old.map_or(0, |old| old.memory_bytes(&group, &partition));
+        let found = self.group_mut(group.clone());
+        found.offsets_bytes += committed.memory_bytes(&group, &partition);
+        let old = found.offsets.insert(partition.clone(), committed);
+        found.offsets_bytes -= old.map_or(0, |old| old.memory_bytes(&group, &partition));
     }
 
     fn stage(
@@ -284,12 +290,12 @@ impl DurableState {
         partition: TopicPartition,
         committed: CommittedOffset,
     ) {
-        let pending = &mut self.group_mut(group.clone()).pending;
-        pending.entry(partition.clone()).or_default().insert(producer_id);
-        self.bytes += committed.memory_bytes(&group, &partition);
+        let found = self.groups.entry(group.clone()).or_default();
+        found.pending.entry(partition.clone()).or_default().insert(producer_id);
+        found.offsets_bytes += committed.memory_bytes(&group, &partition);
         let staged = self.transactions.entry(producer_id).or_default();
         let old = staged.insert((group.clone(), partition.clone()), committed);
-        self.bytes -= old.map_or(0, |old| old.memory_bytes(&group, &partition));
+        found.offsets_bytes -= old.map_or(0, |old| old.memory_bytes(&group, &partition));
     }
 
     /// A tombstone takes the staged offsets of the partition along: else the marker would bring back an offset of a
@@ -297,12 +303,12 @@ impl DurableState {
     fn remove_offset(&mut self, group: &Text, partition: &TopicPartition) {
         let Some(found) = self.groups.get_mut(group) else { return };
         if let Some(old) = found.offsets.remove(partition) {
-            self.bytes -= old.memory_bytes(group, partition);
+            found.offsets_bytes -= old.memory_bytes(group, partition);
         }
         for producer_id in found.pending.remove(partition).unwrap_or_default() {
             if let Some(staged) = self.transactions.get_mut(&producer_id) {
                 if let Some(old) = staged.remove(&(group.clone(), partition.clone())) {
-                    self.bytes -= old.memory_bytes(group, partition);
+                    found.offsets_bytes -= old.memory_bytes(group, partition);
                 }
                 if staged.is_empty() {
                     self.transactions.remove(&producer_id);
@@ -323,7 +329,6 @@ impl DurableState {
         };
         if self.groups.get(group).is_some_and(bare) {
             self.groups.remove(group);
-            self.bytes -= memory::of_group(group);
         }
     }
 }

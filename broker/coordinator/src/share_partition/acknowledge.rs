@@ -84,6 +84,15 @@ impl SharePartition {
         Ok(is_written.then_some(self.next_write()))
     }
 
+    /// How many ranges there are at most after these acknowledgements, which are in the order of their offsets.
+    pub fn ranges_after(&self, said: &[Acknowledgement]) -> usize {
+        let runs = said.iter().flat_map(Acknowledgement::runs);
+        let mut cuts: Vec<i64> = runs.flat_map(|(first, last, _)| [first, last.saturating_add(1)]).collect();
+        cuts.dedup();
+        cuts.retain(|cut| (self.start..self.end).contains(cut) && !self.ranges.contains_key(cut));
+        self.ranges.len() + cuts.len()
+    }
+
     /// Offsets before the start offset are finished, no matter which member processed them. The member must hold all others.
     fn check_held(&self, member: &str, first: i64, last: i64) -> Result<(), ErrorCode> {
         let mut at = first.max(self.start);

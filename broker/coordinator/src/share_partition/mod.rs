@@ -11,7 +11,8 @@
 //! | archived     | rejected, delivered too often, or not a record for consumers    | none       |
 //!
 //! The start offset is the first offset that is neither acknowledged nor archived. Neighbouring offsets with the same state are
-//! stored as one range, so memory depends on the number of ranges. `group.share.partition.max.record.locks` limits that number.
+//! stored as one range, so memory depends on the number of ranges. `group.share.partition.max.record.locks` does not limit that
+//! number, because a member gets whole batches and finished offsets do not count. The caller does, with [`SharePartition::ranges_count`].
 //!
 //! An acknowledgement counts only when the share coordinator has stored it. There is one write at a time, and whatever arrives
 //! meanwhile goes into the next one ([`SharePartition::begin_write`], [`SharePartition::write_done`]). The same record contains
@@ -255,6 +256,11 @@ impl SharePartition {
     /// Offsets that are neither acknowledged nor archived.
     pub fn unfinished(&self) -> i64 {
         self.lengths(|range| !range.state.is_final())
+    }
+
+    /// How many ranges it keeps in memory.
+    pub fn ranges_count(&self) -> usize {
+        self.ranges.len()
     }
 
     /// Offsets that somebody has now.

@@ -44,6 +44,9 @@ const NO_EPOCH: i32 = -1;
 /// A state without its batches and the group's id.
 const STATE_BYTES: usize = 512;
 
+/// A state can have so many batches even if no memory is left. That is enough for members that process their records in order.
+const BATCHES_ALWAYS: usize = 16;
+
 /// A share-partition: a partition as one share group has it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ShareKey {
@@ -375,7 +378,7 @@ impl ShareStates {
         known: &ShareState,
         command: &Command,
     ) -> Result<Decision, Refusal> {
-        let Command::Write { batches, .. } = command else {
+        let Command::Write { batches, start_offset, .. } = command else {
             return Ok(Decision { record: None, read: None });
         };
         if batches.len() > STATE_BATCHES_MAX || known.batches.len() > STATE_BATCHES_MAX {
@@ -383,6 +386,17 @@ impl ShareStates {
         }
         if batches.iter().any(|batch| !batch.is_valid()) {
             return refuse(ErrorCode::InvalidRequest, "A state batch is not valid.");
+        }
+        // A batch can cut another one in two.
+        let room = self.bytes_left.map_or(usize::MAX, |left| left / std::mem::size_of::<StateBatch>());
+        if 2 * batches.len() > room {
+            let start = if *start_offset < 0 { known.start_offset } else { *start_offset };
+            if merge(&known.batches, batches, start).len() > BATCHES_ALWAYS.max(known.batches.len() + room) {
+                return refuse(
+                    ErrorCode::CoordinatorNotAvailable,
+                    "There is no memory left for state batches.",
+                );
+            }
         }
         Ok(Decision { record: Some(self.written(now_ms, key, known, command)?), read: None })
     }
@@ -431,7 +445,7 @@ impl ShareStates {
     }
 
     /// How many bytes new states may need beside what [`Self::memory_bytes`] says. One that would need more is refused with
-    /// POLICY_VIOLATION.
+    /// POLICY_VIOLATION, and a write that adds too many batches with COORDINATOR_NOT_AVAILABLE.
     pub fn set_bytes_left(&mut self, bytes: usize) {
         self.bytes_left = Some(bytes);
     }

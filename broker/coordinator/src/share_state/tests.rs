@@ -28,6 +28,21 @@ fn states_need_memory_that_is_left() {
     assert_eq!(log.states.memory_bytes(), 0);
 }
 
+#[test]
+fn without_memory_a_state_gets_only_a_few_batches_but_can_shrink() {
+    let mut log = Log::new(9);
+    log.run(Command::Initialize { state_epoch: 0, start_offset: 0 }).unwrap();
+    let scattered =
+        |numbers: std::ops::Range<i64>| numbers.map(|at| batch(2 * at, 2 * at, 2, 1)).collect::<Vec<_>>();
+    log.states.set_bytes_left(0);
+    log.write(0, 0, &scattered(1..10)).unwrap();
+    assert_eq!(log.write(0, 0, &scattered(10..100)).unwrap_err(), ErrorCode::CoordinatorNotAvailable);
+    log.states.set_bytes_left(1 << 20);
+    log.write(0, 0, &scattered(10..100)).unwrap();
+    log.states.set_bytes_left(0);
+    log.write(0, 0, &[batch(3, 3, 2, 1)]).unwrap();
+}
+
 /// A machine and its log.
 #[derive(Default)]
 struct Log {

@@ -2,9 +2,13 @@
 //! than its share. The other tasks go to the processes with the fewest tasks per member. A process that has a task never gets a
 //! standby copy of it. If several members could have the state, members that kept a copy come first, then those that are furthest
 //! ahead. The result depends only on the input.
+//!
+//! Tasks, members and processes are numbered first, in the order of their ids. Clients choose these ids, and comparing them for each task
+//! would take seconds, during which the other groups of the coordinator wait.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use ottla_wire::text::Text;
 
@@ -44,8 +48,8 @@ pub(crate) fn assign(
     if standby_replicas > 0 {
         assignment.assign_standby();
     }
-    let given = assignment.members.into_iter().map(|(id, member)| (id.clone(), member.tasks));
-    given.collect()
+    let given = members.keys().zip(&assignment.members);
+    given.map(|(id, member)| ((*id).clone(), assignment.tasks_of(member))).collect()
 }
 
 /// How many tasks and copies [`assign`] gives out.
@@ -83,99 +87,122 @@ impl Quota {
     }
 }
 
-struct Process<'a> {
-    /// By the number of their tasks.
-    members: BTreeSet<(usize, &'a Text)>,
-    tasks: BTreeSet<Task<'a>>,
+#[derive(Default)]
+struct Process {
+    /// The number of tasks that each member has, and the member.
+    members: BTreeSet<(usize, usize)>,
     count: u64,
 }
 
-impl Process<'_> {
+impl Process {
     fn load(&self) -> u64 {
         self.count * LOAD_SCALE / (self.members.len() as u64).max(1)
     }
 }
 
-struct Member<'a> {
-    process: &'a Text,
-    count: usize,
-    tasks: TaskSet,
+struct Member {
+    process: usize,
+    active: Vec<usize>,
+    standby: Vec<usize>,
 }
 
+impl Member {
+    fn count(&self) -> usize {
+        self.active.len() + self.standby.len()
+    }
+}
+
+/// What is known of a task.
+struct Placement<'a> {
+    task: Task<'a>,
+    is_stateful: bool,
+    was_active: Option<usize>,
+    /// The members that may have its state, the best first.
+    has_state: Vec<(Standing, usize)>,
+    /// The processes that have got it or a copy.
+    processes: Vec<usize>,
+}
+
+/// Tasks, members and processes are indexes into its lists.
 struct Assignment<'a> {
     replicas: usize,
-    all: Vec<Task<'a>>,
-    stateful: Vec<Task<'a>>,
-    processes: BTreeMap<&'a Text, Process<'a>>,
+    tasks: Vec<Placement<'a>>,
+    processes: Vec<Process>,
     /// Processes by load.
-    by_load: BTreeSet<(u64, &'a Text)>,
-    members: BTreeMap<&'a Text, Member<'a>>,
-    was_active: BTreeMap<Task<'a>, &'a Text>,
-    /// Who may have the state of a task, the best first.
-    has_state: BTreeMap<Task<'a>, Vec<&'a Text>>,
+    by_load: BTreeSet<(u64, usize)>,
+    members: Vec<Member>,
     active_quota: Quota,
     quota: Quota,
 }
 
 impl<'a> Assignment<'a> {
     fn new(
-        assigning: &'a BTreeMap<&'a Text, AssigningMember<'a>>,
-        tasks: &'a BTreeMap<Text, SubtopologyTasks>,
+        assigning: &BTreeMap<&Text, AssigningMember<'_>>,
+        subtopologies: &'a BTreeMap<Text, SubtopologyTasks>,
         replicas: usize,
     ) -> Self {
-        let of =
-            |(id, tasks): (&'a Text, &SubtopologyTasks)| (0..tasks.count).map(move |number| (id, number));
-        let all: Vec<Task<'a>> = tasks.iter().flat_map(of).collect();
-        let stateful: Vec<Task<'a>> = tasks.iter().filter(|(_, tasks)| tasks.stateful).flat_map(of).collect();
-        let mut processes: BTreeMap<&Text, Process<'_>> = BTreeMap::new();
-        let mut members = BTreeMap::new();
-        let mut was_active = BTreeMap::new();
-        let mut has_state: BTreeMap<Task<'_>, Vec<(Standing, &Text)>> = BTreeMap::new();
-        for (id, member) in assigning {
-            let new = || Process { members: BTreeSet::new(), tasks: BTreeSet::new(), count: 0 };
-            processes.entry(member.process_id).or_insert_with(new).members.insert((0, *id));
-            members.insert(*id, Member { process: member.process_id, count: 0, tasks: TaskSet::default() });
-            for task in member.target.into_iter().flat_map(|target| each(&target.active)) {
-                was_active.insert(task, *id);
+        let mut tasks = Vec::new();
+        let mut spans: BTreeMap<&Text, Range<usize>> = BTreeMap::new();
+        for (id, subtopology) in subtopologies {
+            let first = tasks.len();
+            tasks.extend((0..subtopology.count).map(|number| Placement {
+                task: (id, number),
+                is_stateful: subtopology.stateful,
+                was_active: None,
+                has_state: Vec::new(),
+                processes: Vec::new(),
+            }));
+            spans.insert(id, first..tasks.len());
+        }
+        let process_ids: BTreeSet<&Text> = assigning.values().map(|member| member.process_id).collect();
+        let process_ids: Vec<&Text> = process_ids.into_iter().collect();
+        let mut processes: Vec<Process> = process_ids.iter().map(|_| Process::default()).collect();
+        let mut members = Vec::with_capacity(assigning.len());
+        // Members can name tasks that the topology does not have.
+        let index_of = |(id, number): Task<'_>| spans.get(id)?.clone().nth(usize::try_from(number).ok()?);
+        for (index, member) in assigning.values().enumerate() {
+            let process = process_ids.partition_point(|id| *id < member.process_id);
+            processes[process].members.insert((0, index));
+            members.push(Member { process, active: Vec::new(), standby: Vec::new() });
+            for task in member.target.into_iter().flat_map(|target| each(&target.active)).filter_map(index_of)
+            {
+                tasks[task].was_active = Some(index);
             }
             let copies = member.target.into_iter().flat_map(|t| each(&t.standby).chain(each(&t.warmup)));
-            let mut states: BTreeMap<Task<'_>, (bool, i64)> = copies.map(|task| (task, (true, 0))).collect();
+            let mut states: BTreeMap<usize, (bool, i64)> =
+                copies.filter_map(index_of).map(|task| (task, (true, 0))).collect();
             for (subtopology, offsets) in member.offsets.into_iter().flatten() {
                 for (number, offset) in offsets {
-                    states.entry((subtopology, *number)).or_default().1 = *offset;
+                    if let Some(task) = index_of((subtopology, *number)) {
+                        states.entry(task).or_default().1 = *offset;
+                    }
                 }
             }
             for (task, state) in states {
-                has_state.entry(task).or_default().push((Reverse(state), *id));
+                tasks[task].has_state.push((Reverse(state), index));
             }
         }
-        let ranked = |(task, mut members): (Task<'a>, Vec<(Standing, &'a Text)>)| {
-            members.sort_unstable();
-            (task, members.into_iter().map(|(_, id)| id).collect())
-        };
-        let has_state = has_state.into_iter().map(ranked).collect();
-        let by_load = processes.keys().map(|process| (0, *process)).collect();
-        let quota = Quota::new(all.len() + stateful.len() * replicas, members.len());
-        let active_quota = Quota::new(all.len(), members.len());
-        Self {
-            replicas,
-            all,
-            stateful,
-            processes,
-            by_load,
-            members,
-            was_active,
-            has_state,
-            active_quota,
-            quota,
+        for task in &mut tasks {
+            task.has_state.sort_unstable();
         }
+        let by_load = (0..processes.len()).map(|process| (0, process)).collect();
+        let stateful = tasks.iter().filter(|task| task.is_stateful).count();
+        let quota = Quota::new(tasks.len() + stateful * replicas, members.len());
+        let active_quota = Quota::new(tasks.len(), members.len());
+        Self { replicas, tasks, processes, by_load, members, active_quota, quota }
+    }
+
+    /// All tasks by partition, and then by subtopology.
+    fn by_partition(&self) -> Vec<usize> {
+        let mut all: Vec<usize> = (0..self.tasks.len()).collect();
+        all.sort_by_key(|task| self.tasks[*task].task.1);
+        all
     }
 
     fn assign_active(&mut self) {
-        let mut open: Vec<Task<'a>> = self.all.clone();
-        open.sort_unstable_by_key(|(id, number)| (*number, *id));
+        let mut open = self.by_partition();
         open.retain(|task| {
-            let Some(member) = self.was_active.get(task).copied() else { return true };
+            let Some(member) = self.tasks[*task].was_active else { return true };
             !self.keeps_active(*task, member)
         });
         open.retain(|task| match self.best_state(*task, false) {
@@ -185,15 +212,14 @@ impl<'a> Assignment<'a> {
         // What is new goes round by subtopology, so that a process gets different partitions of one.
         open.sort_unstable();
         for task in open {
-            if let Some((_, process)) = self.by_load.first().copied() {
-                let member = self.least_loaded_member(process);
+            if let Some(member) = self.least_loaded_without(task) {
                 self.give(task, member, true);
             }
         }
     }
 
-    fn keeps_active(&mut self, task: Task<'a>, member: &'a Text) -> bool {
-        let has_room = self.count(member) < self.active_quota.each;
+    fn keeps_active(&mut self, task: usize, member: usize) -> bool {
+        let has_room = self.members[member].count() < self.active_quota.each;
         if has_room {
             self.give(task, member, true);
         }
@@ -201,10 +227,10 @@ impl<'a> Assignment<'a> {
     }
 
     fn assign_standby(&mut self) {
-        let mut tasks = self.stateful.clone();
-        tasks.sort_unstable_by_key(|(id, number)| Reverse((*number, *id)));
-        let mut open: Vec<(Task<'a>, usize)> = Vec::new();
-        for task in tasks {
+        let mut tasks = self.by_partition();
+        tasks.retain(|task| self.tasks[*task].is_stateful);
+        let mut open: Vec<(usize, usize)> = Vec::new();
+        for task in tasks.into_iter().rev() {
             let kept = (0..self.replicas).take_while(|_| self.keeps_standby(task)).count();
             if kept < self.replicas {
                 open.push((task, self.replicas - kept));
@@ -213,24 +239,17 @@ impl<'a> Assignment<'a> {
         open.sort_unstable_by(|one, other| other.cmp(one));
         for (task, copies) in open {
             for _ in 0..copies {
-                let without = |process: &Text| {
-                    self.processes.get(process).is_some_and(|process| !process.tasks.contains(&task))
-                };
                 // There may be fewer processes than copies are wanted.
-                let Some((_, process)) = self.by_load.iter().find(|(_, process)| without(process)).copied()
-                else {
-                    break;
-                };
-                let member = self.least_loaded_member(process);
+                let Some(member) = self.least_loaded_without(task) else { break };
                 self.give(task, member, false);
             }
         }
     }
 
     /// A process that ran the task or kept its state has the state on disk.
-    fn keeps_standby(&mut self, task: Task<'a>) -> bool {
-        let active = self.was_active.get(&task).copied().filter(|member| self.takes_copy(task, member));
-        let copy = || self.best_state(task, true).filter(|member| self.takes_copy(task, member));
+    fn keeps_standby(&mut self, task: usize) -> bool {
+        let active = self.tasks[task].was_active.filter(|member| self.takes_copy(task, *member));
+        let copy = || self.best_state(task, true).filter(|member| self.takes_copy(task, *member));
         match active.or_else(copy) {
             Some(member) => {
                 self.give(task, member, false);
@@ -240,57 +259,59 @@ impl<'a> Assignment<'a> {
         }
     }
 
-    fn takes_copy(&self, task: Task<'a>, member: &Text) -> bool {
-        self.count(member) < self.quota.each && !self.is_on_process_of(task, member)
+    fn takes_copy(&self, task: usize, member: usize) -> bool {
+        self.members[member].count() < self.quota.each && !self.is_on_process_of(task, member)
     }
 
-    fn is_on_process_of(&self, task: Task<'a>, member: &Text) -> bool {
-        let process = self.members.get(member).and_then(|member| self.processes.get(member.process));
-        process.is_some_and(|process| process.tasks.contains(&task))
+    fn is_on_process_of(&self, task: usize, member: usize) -> bool {
+        self.tasks[task].processes.contains(&self.members[member].process)
     }
 
     /// The first of those that have the state, unless another one and its process have less to do. `elsewhere`: on a process that
     /// does not have the task.
-    fn best_state(&self, task: Task<'a>, elsewhere: bool) -> Option<&'a Text> {
-        let have = self.has_state.get(&task)?.iter().copied();
-        let load = |member: &Text| {
-            let found = self.members.get(member);
-            let process = found.and_then(|found| self.processes.get(found.process));
-            (process.map_or(0, Process::load), found.map_or(0, |found| found.count))
-        };
-        have.filter(|member| !elsewhere || !self.is_on_process_of(task, member)).reduce(|best, other| {
-            let (of_best, of_other) = (load(best), load(other));
+    fn best_state(&self, task: usize, elsewhere: bool) -> Option<usize> {
+        let have = self.tasks[task].has_state.iter().map(|(_, member)| *member);
+        let load = |member: &Member| (self.processes[member.process].load(), member.count());
+        have.filter(|member| !elsewhere || !self.is_on_process_of(task, *member)).reduce(|best, other| {
+            let (of_best, of_other) = (load(&self.members[best]), load(&self.members[other]));
             if of_other.0 < of_best.0 && of_other.1 < of_best.1 { other } else { best }
         })
     }
 
-    fn count(&self, member: &Text) -> usize {
-        self.members.get(member).map_or(0, |member| member.count)
+    /// The member with the fewest tasks, of the process with the least load that does not have the task.
+    fn least_loaded_without(&self, task: usize) -> Option<usize> {
+        let (_, process) =
+            self.by_load.iter().find(|(_, process)| !self.tasks[task].processes.contains(process))?;
+        self.processes[*process].members.first().map(|(_, member)| *member)
     }
 
-    fn least_loaded_member(&self, process: &Text) -> &'a Text {
-        let first = self.processes.get(process).and_then(|process| process.members.first());
-        // A process is there because a member is.
-        first.map_or_else(|| unreachable!(), |(_, member)| *member)
-    }
-
-    fn give(&mut self, task: Task<'a>, member_id: &'a Text, active: bool) {
-        let Some(member) = self.members.get_mut(member_id) else { return };
-        let tasks = if active { &mut member.tasks.active } else { &mut member.tasks.standby };
-        tasks.entry(task.0.clone()).or_default().insert(task.1);
-        member.count += 1;
+    fn give(&mut self, task: usize, index: usize, active: bool) {
+        let member = &mut self.members[index];
+        let tasks = if active { &mut member.active } else { &mut member.standby };
+        tasks.push(task);
+        let count = member.count();
         if active {
-            self.active_quota.count(member.count);
+            self.active_quota.count(count);
         }
-        self.quota.count(member.count);
-        if let Some(process) = self.processes.get_mut(member.process) {
-            self.by_load.remove(&(process.load(), member.process));
-            process.members.remove(&(member.count - 1, member_id));
-            process.members.insert((member.count, member_id));
-            process.count += 1;
-            process.tasks.insert(task);
-            self.by_load.insert((process.load(), member.process));
-        }
+        self.quota.count(count);
+        self.tasks[task].processes.push(member.process);
+        let process = &mut self.processes[member.process];
+        self.by_load.remove(&(process.load(), member.process));
+        process.members.remove(&(count - 1, index));
+        process.members.insert((count, index));
+        process.count += 1;
+        self.by_load.insert((process.load(), member.process));
+    }
+
+    fn tasks_of(&self, member: &Member) -> TaskSet {
+        let named = |given: &[usize]| {
+            let mut named: BTreeMap<Text, BTreeSet<i32>> = BTreeMap::new();
+            for (id, number) in given.iter().map(|task| self.tasks[*task].task) {
+                named.entry(id.clone()).or_default().insert(number);
+            }
+            named
+        };
+        TaskSet { active: named(&member.active), standby: named(&member.standby), ..TaskSet::default() }
     }
 }
 
@@ -478,5 +499,20 @@ mod tests {
         let tasks = BTreeMap::from([(Text::from("0"), SubtopologyTasks { count: 20_000, stateful: true })]);
         assert_eq!(count(&members, &tasks, 1), 20_000);
         assert!(assign(&members, &tasks, 1).values().all(|given| each(&given.active).count() == 2));
+    }
+
+    /// This compares hundreds of gigabytes if each task looks members and processes up by their ids.
+    #[test]
+    fn long_ids_do_not_make_each_task_expensive() {
+        let prefix = "x".repeat(100_000);
+        let ids: Vec<Text> = (0..200).map(|number| Text::from(format!("{prefix}{number}"))).collect();
+        let members = ids
+            .iter()
+            .map(|id| (id, AssigningMember { process_id: id, target: None, offsets: None }))
+            .collect();
+        let tasks = BTreeMap::from([(Text::from("0"), SubtopologyTasks { count: 20_000, stateful: true })]);
+        let given = assign(&members, &tasks, 2);
+        assert!(given.values().all(|given| each(&given.active).count() == 100));
+        assert_eq!(given.values().map(|given| each(&given.standby).count()).sum::<usize>(), 40_000);
     }
 }

@@ -60,9 +60,22 @@ pub struct Topology {
     pub epoch: i32,
     /// By id.
     pub subtopologies: BTreeMap<Text, Subtopology>,
+    /// By topic: the id of the first subtopology that reads it.
+    readers: BTreeMap<Text, Text>,
 }
 
 impl Topology {
+    /// A topology with these parts. Do not change which topics they read afterwards.
+    pub fn new(epoch: i32, subtopologies: BTreeMap<Text, Subtopology>) -> Self {
+        let mut readers = BTreeMap::new();
+        for (id, subtopology) in &subtopologies {
+            for topic in subtopology.read_topics() {
+                readers.entry(topic.clone()).or_insert_with(|| id.clone());
+            }
+        }
+        Self { epoch, subtopologies, readers }
+    }
+
     /// The topics that must be there before tasks can run.
     pub(crate) fn required_topics(&self) -> BTreeSet<&Text> {
         let subtopologies = self.subtopologies.values();
@@ -109,11 +122,7 @@ impl Topology {
 
     /// The subtopology that reads the topic.
     pub(crate) fn reader_of(&self, topic: &str) -> Option<&Text> {
-        let reads = |subtopology: &Subtopology| {
-            subtopology.source_topics.contains(topic)
-                || subtopology.repartition_source_topics.contains_key(topic)
-        };
-        self.subtopologies.iter().find(|(_, subtopology)| reads(subtopology)).map(|(id, _)| id)
+        self.readers.get(topic)
     }
 }
 
@@ -192,7 +201,7 @@ macro_rules! read_topology {
                         return Err(invalid(format!("Subtopology {} appears twice.", one.subtopology_id)));
                     }
                 }
-                Ok(Self { epoch: told.epoch, subtopologies })
+                Ok(Self::new(told.epoch, subtopologies))
             }
         }
     };

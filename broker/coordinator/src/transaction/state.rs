@@ -176,8 +176,8 @@ pub struct DurableState {
 const ID_BYTES: usize = 512;
 /// Partitions of a transaction that do not count: most transactions must go on when others have used up the memory.
 const PARTITIONS_INCLUDED: usize = 16;
-/// Memory for another partition without the name of its topic.
-const PARTITION_BYTES: usize = 64;
+/// Memory for another partition without the name of its topic. Most of it is for the open transaction in the partition's replicas.
+const PARTITION_BYTES: usize = 256;
 
 /// Estimated memory for a transactional id.
 pub(super) fn id_bytes(transactional_id: &str) -> usize {

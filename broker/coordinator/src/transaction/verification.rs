@@ -23,6 +23,9 @@ use ottla_wire::error_code::ErrorCode;
 /// Producers of one partition that are being verified. One more is refused.
 pub const VERIFICATIONS_PER_PARTITION_MAX: usize = 100_000;
 
+/// In [`Verifications::weight`], a transactional id counts once more for each so many bytes.
+const ID_BYTES_PER_WEIGHT: usize = 128;
+
 /// Names one question to the coordinator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct VerificationGuard(u64);
@@ -45,12 +48,19 @@ struct Holder {
     confirmed_at_ms: i64,
 }
 
+impl Holder {
+    fn weight(&self) -> usize {
+        1 + self.transactional_id.len() / ID_BYTES_PER_WEIGHT
+    }
+}
+
 /// The verifications of one partition.
 #[derive(Debug, Clone, Default)]
 pub struct Verifications {
     entries: BTreeMap<i64, Entry>,
     last_guard: u64,
     holders: BTreeMap<i64, Holder>,
+    holders_weight: usize,
 }
 
 impl Verifications {
@@ -111,7 +121,8 @@ impl Verifications {
     pub fn hold(&mut self, producer_id: i64, transactional_id: &str, now_ms: i64) {
         if self.holders.len() < VERIFICATIONS_PER_PARTITION_MAX || self.holders.contains_key(&producer_id) {
             let holder = Holder { transactional_id: transactional_id.into(), confirmed_at_ms: now_ms };
-            self.holders.insert(producer_id, holder);
+            self.holders_weight += holder.weight();
+            self.holders_weight -= self.holders.insert(producer_id, holder).map_or(0, |old| old.weight());
         }
     }
 
@@ -141,12 +152,32 @@ impl Verifications {
     pub fn expire(&mut self, asked_before_ms: i64) {
         self.entries.retain(|_, entry| entry.asked_at_ms >= asked_before_ms);
         self.holders.retain(|_, holder| holder.confirmed_at_ms >= asked_before_ms);
+        self.holders_weight = self.holders.values().map(Holder::weight).sum();
+    }
+
+    /// The memory that this takes, in units of at most 200 bytes.
+    pub fn weight(&self) -> usize {
+        self.entries.len() + self.holders_weight
+    }
+
+    /// If it weighs more, forgets the holders, which only costs another question. If that is not enough, it also forgets the older
+    /// questions, so that their answers do not count.
+    pub fn limit_to(&mut self, weight_max: usize) {
+        if self.weight() > weight_max {
+            self.holders.clear();
+            self.holders_weight = 0;
+        }
+        if self.weight() > weight_max {
+            let forgotten_until = self.last_guard.saturating_sub(weight_max as u64 / 2);
+            self.entries.retain(|_, entry| entry.guard.0 > forgotten_until);
+        }
     }
 
     /// Leadership is lost.
     pub fn clear(&mut self) {
         self.entries.clear();
         self.holders.clear();
+        self.holders_weight = 0;
     }
 }
 
@@ -285,6 +316,20 @@ mod tests {
         assert!(verifications.is_held_by(7, "orders"), "also in its next transaction");
         verifications.expire(2);
         assert!(!verifications.is_held_by(7, "orders"), "it is asked again from time to time");
+    }
+
+    #[test]
+    fn holders_are_forgotten_before_questions_and_old_questions_before_new_ones() {
+        let mut verifications = Verifications::default();
+        let guards: Vec<_> = (0..10).map(|id| verifications.begin(id, 0, None, 1).unwrap()).collect();
+        for _ in 0..2 {
+            verifications.hold(0, &"x".repeat(8_192), 1);
+            assert_eq!(verifications.weight(), 10 + 65);
+        }
+        verifications.limit_to(10);
+        assert!(verifications.weight() == 10 && verifications.verifies(0, guards[0]));
+        verifications.limit_to(8);
+        assert!(!verifications.verifies(5, guards[5]) && verifications.verifies(6, guards[6]));
     }
 
     #[test]

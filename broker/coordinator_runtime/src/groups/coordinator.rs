@@ -15,23 +15,25 @@ use tokio::sync::oneshot;
 
 use super::GroupOptions;
 use super::topics::ClusterView;
+use crate::caller::{Caller, Owner};
 use crate::client_memory::{ClientMemory, ShardMemory};
-use crate::memory::{CoordinatorMemory, PartitionMemory};
 use crate::shard::{self, Beside, Coordinator, Regularly, Shard, WrittenMarker};
 
 /// The memory that the groups of a partition need.
 pub struct Memories {
     members: ShardMemory,
-    offsets: PartitionMemory,
+    offsets: ShardMemory<Owner>,
 }
 
 impl Beside<GroupCoordinator> for Memories {
     fn carry_out(&mut self, _: &Arc<Shard<GroupCoordinator>>, effects: &mut Effects) {
         self.members.note(std::mem::take(&mut effects.memory), None);
+        self.offsets.note(std::mem::take(&mut effects.offsets_memory), None);
     }
 
     fn clear(&mut self) {
         self.members.clear();
+        self.offsets.clear();
     }
 }
 
@@ -81,8 +83,8 @@ impl Coordinator for GroupCoordinator {
         applied.map(drop).map_err(|error| error.to_string())
     }
 
-    fn apply_marker(&mut self, marker: &WrittenMarker) {
-        self.apply_marker(marker.appended.base_offset, marker.producer_id, marker.commit);
+    fn apply_marker(&mut self, marker: &WrittenMarker, effects: &mut Effects) {
+        self.marker_committed(marker.appended.base_offset, marker.producer_id, marker.commit, effects);
     }
 
     fn committed(&mut self, now: Now, ticket: Ticket, effects: &mut Effects) {
@@ -113,13 +115,13 @@ impl Shard<GroupCoordinator> {
         options: &GroupOptions,
         view: &ClusterView,
         memory: &Arc<ClientMemory>,
-        offsets_memory: &Arc<CoordinatorMemory>,
+        offsets_memory: &Arc<ClientMemory<Owner>>,
     ) -> Arc<Self> {
         let mut machine = GroupCoordinator::new(options.machine.clone());
         machine.set_topics(Arc::clone(&view.topics));
         machine.set_overrides(Arc::clone(&view.overrides));
         let beside =
-            Memories { members: ShardMemory::new(memory), offsets: PartitionMemory::new(offsets_memory) };
+            Memories { members: ShardMemory::new(memory), offsets: ShardMemory::new(offsets_memory) };
         let expire_offsets = Regularly {
             every: Duration::from_millis(options.retention_check_ms.max(1)),
             act: |machine: &mut GroupCoordinator, now, effects| {
@@ -137,15 +139,27 @@ impl Shard<GroupCoordinator> {
     }
 
     /// Begins a command. See [`Shard::request`] for its reply.
-    pub(super) fn submit(self: &Arc<Self>, command: Command) -> Result<oneshot::Receiver<Reply>, ErrorCode> {
+    pub(super) fn submit(
+        self: &Arc<Self>,
+        caller: &Caller,
+        command: Command,
+    ) -> Result<oneshot::Receiver<Reply>, ErrorCode> {
+        caller.check()?;
+        let group_id = command.group_id().clone();
         let address = ShardMemory::address_of(command.client_host().map(|host| &**host));
         self.request(|machine, Memories { members, offsets }, now, token, effects| {
             machine.set_memory_left(members.left(address));
-            machine.set_offsets_bytes_left(offsets.note(machine.durable().memory_bytes()));
+            // A group keeps its owner. Otherwise a user could hand its groups to another address, and start again with nothing.
+            let owner = offsets.client(&group_id).or_else(|| caller.owner());
+            machine.set_offsets_bytes_left(offsets.left(owner.clone()));
             machine.step(now, token, command, effects);
             // A timer must not use this client's share for another group. What it cannot assign, the group's next heartbeat does.
             machine.set_memory_left(0);
             members.note(std::mem::take(&mut effects.memory), address);
+            offsets.note(std::mem::take(&mut effects.offsets_memory), owner);
+            // The step may also have run the timers of other groups.
+            let is_own = |append: &&Append| machine.group_of(append.ticket) == Some(&group_id);
+            caller.count_appends(effects.appends.iter().filter(is_own));
         })
     }
 

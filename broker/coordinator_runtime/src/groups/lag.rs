@@ -7,21 +7,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_partitions::ReplicaManager;
-use ottla_partitions::replication::peer::{Peer, PeerError};
 use ottla_wire::messages::{ListOffsetsRequest, list_offsets_request};
 use ottla_wire::text::Text;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::GroupService;
+use crate::peers::{Peers, PeersError};
 
 /// How old the shown lag may be.
 const LAG_INTERVAL: Duration = Duration::from_secs(15);
 /// Largest number of group partitions in the metrics; another metric counts those that are left out. Each one costs the monitoring
 /// system memory.
 const SERIES_MAX: usize = 10_000;
-/// A version of ListOffsets that names topics and knows of leader epochs.
-const LIST_OFFSETS_VERSION: i16 = 7;
 /// Kafka's name of the end.
 const LATEST: i64 = -1;
 /// An ordinary client asks.
@@ -31,9 +29,15 @@ const NO_REPLICA: i32 = -1;
 pub(crate) type Position = (Text, Text, i32, i64);
 
 /// The lag as it was last looked at.
-#[derive(Debug, Default)]
 pub(super) struct Lag {
     shown: Mutex<Shown>,
+    leaders: Peers,
+}
+
+impl Default for Lag {
+    fn default() -> Self {
+        Self { shown: Mutex::default(), leaders: Peers::new("ottla-lag", LAG_INTERVAL) }
+    }
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -58,11 +62,16 @@ impl GroupService {
             }
             let (positions, omitted) = self.positions();
             let ends = tokio::select! {
-                ends = ends(&self.replicas, &positions) => ends,
+                ends = self.partition_ends(&positions) => ends,
                 () = stopping.cancelled() => return,
             };
             *self.lag.shown.lock() = Shown::new(positions, omitted, &ends);
         }
+    }
+
+    /// Where partitions end. Those whose leader does not answer are left out.
+    pub async fn partition_ends(&self, positions: &[Position]) -> HashMap<(Text, i32), i64> {
+        ends(&self.replicas, &self.lag.leaders, positions).await
     }
 
     fn positions(&self) -> (Vec<Position>, usize) {
@@ -131,8 +140,11 @@ fn escaped(value: &str) -> String {
     value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
 }
 
-/// Where partitions end. Those whose leader does not answer are left out until the next look.
-pub async fn ends(replicas: &ReplicaManager, positions: &[Position]) -> HashMap<(Text, i32), i64> {
+async fn ends(
+    replicas: &ReplicaManager,
+    leaders: &Peers,
+    positions: &[Position],
+) -> HashMap<(Text, i32), i64> {
     let mut ends = HashMap::new();
     let mut elsewhere: BTreeMap<i32, BTreeMap<Text, BTreeSet<i32>>> = BTreeMap::new();
     let image = replicas.image();
@@ -152,7 +164,7 @@ pub async fn ends(replicas: &ReplicaManager, positions: &[Position]) -> HashMap<
         }
     }
     for (leader, topics) in elsewhere {
-        if let Err(error) = ask(replicas, leader, topics, &mut ends).await {
+        if let Err(error) = ask(replicas, leaders, leader, topics, &mut ends).await {
             tracing::debug!(leader, %error, "cannot get end offsets from a broker");
         }
     }
@@ -161,15 +173,11 @@ pub async fn ends(replicas: &ReplicaManager, positions: &[Position]) -> HashMap<
 
 async fn ask(
     replicas: &ReplicaManager,
+    leaders: &Peers,
     leader: i32,
     topics: BTreeMap<Text, BTreeSet<i32>>,
     ends: &mut HashMap<(Text, i32), i64>,
-) -> Result<(), PeerError> {
-    let Some((host, port)) = replicas.broker_endpoint(leader) else { return Ok(()) };
-    let options = &replicas.shared().options;
-    let timeout = Duration::from_millis(options.replica_socket_timeout_ms).min(LAG_INTERVAL);
-    let client_id = format!("broker-{}-lag", options.broker_id);
-    let mut peer = Peer::connect(&host, port, &client_id, timeout, &options.peer_security).await?;
+) -> Result<(), PeersError> {
     let partition = |partition_index| list_offsets_request::Partition {
         partition_index,
         timestamp: LATEST,
@@ -181,7 +189,7 @@ async fn ask(
     });
     let request =
         ListOffsetsRequest { replica_id: NO_REPLICA, topics: topics.collect(), ..Default::default() };
-    let answer = peer.call(&request, LIST_OFFSETS_VERSION).await?;
+    let answer = leaders.ask(replicas, leader, &request).await?;
     for topic in answer.topics {
         for one in topic.partitions.iter().filter(|one| one.error_code == 0) {
             ends.insert((topic.name.clone(), one.partition_index), one.offset);

@@ -18,7 +18,6 @@ mod loading;
 mod tests;
 mod topics;
 
-pub use lag::ends as partition_ends;
 use ottla_metadata::internal_topics::CONSUMER_OFFSETS;
 use ottla_partitions::ReplicaManager;
 
@@ -35,8 +34,8 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::caller::{Caller, Owner};
 use crate::client_memory::ClientMemory;
-use crate::memory::CoordinatorMemory;
 use crate::shard::{Shard, WrittenMarker, reply_of};
 use crate::shards::Shards;
 
@@ -82,7 +81,7 @@ pub struct GroupService {
     lag: lag::Lag,
     creations: TopicCreations,
     memory: Arc<ClientMemory>,
-    offsets_memory: Arc<CoordinatorMemory>,
+    offsets_memory: Arc<ClientMemory<Owner>>,
     tasks: TaskTracker,
     stopping: CancellationToken,
 }
@@ -97,7 +96,7 @@ impl GroupService {
     ) -> Arc<Self> {
         Arc::new(Self {
             memory: ClientMemory::new("group members (ottla.group.memory.bytes)", options.memory_bytes),
-            offsets_memory: CoordinatorMemory::new(
+            offsets_memory: ClientMemory::new(
                 "committed offsets (ottla.offsets.memory.bytes)",
                 options.offsets_memory_bytes,
             ),
@@ -123,7 +122,7 @@ impl GroupService {
     }
 
     /// What committed offsets need.
-    pub fn offsets_memory(&self) -> &CoordinatorMemory {
+    pub fn offsets_memory(&self) -> &ClientMemory<Owner> {
         &self.offsets_memory
     }
 
@@ -208,19 +207,21 @@ impl GroupService {
     /// Begins a command now, in the order of the caller, and gives its reply later.
     pub fn submit<Q: Question<Command, Reply>>(
         &self,
+        caller: &Caller,
         question: Q,
     ) -> impl Future<Output = Q::Reply> + use<Q> {
-        self.submit_if(Ok(()), question)
+        self.submit_if(caller, Ok(()), question)
     }
 
     /// As [`Self::submit`], if that is permitted; otherwise the reply says why not.
     pub fn submit_if<Q: Question<Command, Reply>>(
         &self,
+        caller: &Caller,
         permitted: Result<(), ErrorCode>,
         question: Q,
     ) -> impl Future<Output = Q::Reply> + use<Q> {
         let command: Command = question.clone().into();
-        let begun = permitted.and_then(|()| self.shards.of(command.group_id())?.submit(command));
+        let begun = permitted.and_then(|()| self.shards.of(command.group_id())?.submit(caller, command));
         async move { question.reply(reply_of(begun).await) }
     }
 

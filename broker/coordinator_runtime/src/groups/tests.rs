@@ -1,5 +1,6 @@
 //! One partition with its own log: what clients and the state machine learn about late and failed appends.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use ottla_coordinator::group::{
@@ -13,13 +14,14 @@ use ottla_proto::metadata::{ConfigRecord, MetadataRecord, ResourceType};
 use ottla_test_images::{TOPIC, image};
 
 use super::*;
+use crate::caller::Account;
 use crate::test_replicas::led;
 
 /// A wait for something that happens at once, unless the machine is busy.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-fn unlimited() -> Arc<CoordinatorMemory> {
-    CoordinatorMemory::new("offsets", usize::MAX)
+fn unlimited() -> Arc<ClientMemory<Owner>> {
+    ClientMemory::new("offsets", usize::MAX)
 }
 
 struct Node {
@@ -31,18 +33,16 @@ struct Node {
 
 impl Node {
     async fn start() -> Self {
+        Self::with_offsets_memory(&unlimited()).await
+    }
+
+    async fn with_offsets_memory(memory: &Arc<ClientMemory<Owner>>) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let (replicas, grant) = led(dir.path());
         let options = GroupOptions { commit_timeout_ms: 50, ..GroupOptions::default() };
         let partition = replicas.by_name(TOPIC, 0).unwrap();
-        let shard = Shard::new(
-            partition,
-            5,
-            &options,
-            &view(),
-            &ClientMemory::new("members", usize::MAX),
-            &unlimited(),
-        );
+        let shard =
+            Shard::new(partition, 5, &options, &view(), &ClientMemory::new("members", usize::MAX), memory);
         tokio::spawn(Arc::clone(&shard).run(CancellationToken::new()));
         let node = Self { replicas, shard, grant, _dir: dir };
         node.eventually(|machine| machine.fetch_offsets(&"g".into(), None, false).is_ok()).await;
@@ -80,6 +80,16 @@ impl Node {
     }
 
     async fn commit_in(&self, offset: i64, transaction: Option<Transaction>) -> ErrorCode {
+        self.commit_as(&Caller::default(), "g", offset, transaction).await
+    }
+
+    async fn commit_as(
+        &self,
+        caller: &Caller,
+        group_id: &str,
+        offset: i64,
+        transaction: Option<Transaction>,
+    ) -> ErrorCode {
         let one = OffsetToCommit {
             partition: 0,
             offset,
@@ -89,7 +99,7 @@ impl Node {
             error: ErrorCode::None,
         };
         let command = OffsetCommit {
-            group_id: "g".into(),
+            group_id: group_id.into(),
             generation_id: -1,
             member_id: Text::default(),
             group_instance_id: None,
@@ -98,7 +108,7 @@ impl Node {
             transaction,
             topics: vec![(TOPIC.into(), vec![one])],
         };
-        let begun = Ok(self.shard.submit(command.clone().into()).expect("refused at once"));
+        let begun = Ok(self.shard.submit(caller, command.clone().into()).expect("refused at once"));
         let results =
             command.reply(tokio::time::timeout(PATIENCE, reply_of(begun)).await.expect("an answer"));
         let [TopicResult { partitions, .. }] = &results[..] else { panic!("{results:?}") };
@@ -162,7 +172,8 @@ async fn what_was_loaded_is_not_told_before_it_is_committed() {
         let told = node.shard.query(|machine| Ok(committed(machine)));
         assert_eq!(told, Err(ErrorCode::CoordinatorLoadInProgress));
     }
-    let refused = node.shard.submit(DeleteGroup { group_id: "g".into() }.into()).unwrap_err();
+    let refused =
+        node.shard.submit(&Caller::default(), DeleteGroup { group_id: "g".into() }.into()).unwrap_err();
     assert_eq!(refused, ErrorCode::CoordinatorLoadInProgress);
     node.replicas.apply_image(&image(1, 1, 1, (6, 2), &[1]), None);
     node.eventually(|machine| committed(machine) == Some(7)).await;
@@ -215,8 +226,10 @@ async fn a_coordinator_without_a_lease_tells_no_offsets() {
     node.grant.lose_lease();
     assert_eq!(node.shard.query(|machine| Ok(committed(machine))), Err(ErrorCode::NotCoordinator));
     // An answer that needs no record: the group has nothing to delete.
-    let begun =
-        node.shard.submit(DeleteGroup { group_id: "unknown".into() }.into()).expect("refused at once");
+    let begun = node
+        .shard
+        .submit(&Caller::default(), DeleteGroup { group_id: "unknown".into() }.into())
+        .expect("refused at once");
     assert_eq!(reply_of(Ok(begun)).await, Err(ErrorCode::NotCoordinator));
     node.grant.renew_lease(u64::MAX);
     assert_eq!(node.shard.query(|machine| Ok(committed(machine))), Ok(Some(7)));
@@ -273,4 +286,69 @@ async fn too_small_an_isr_does_not_keep_a_group_from_being_read() {
         .unwrap();
     let node = node.lead_again(&Arc::new(demanding), 6);
     node.eventually(|machine| committed(machine) == Some(7)).await;
+}
+
+/// A client that is overdrawn once a megabyte is written for it.
+#[derive(Debug)]
+struct User(Owner, AtomicUsize);
+
+impl Account for User {
+    fn owner(&self) -> &Owner {
+        &self.0
+    }
+
+    fn count(&self, bytes: usize) {
+        self.1.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    fn pause_ms(&self) -> i32 {
+        0
+    }
+
+    fn is_overdrawn(&self) -> bool {
+        self.1.load(Ordering::Relaxed) > 1_000_000
+    }
+}
+
+fn user(name: &str) -> Caller {
+    Caller::new(User(Owner::new(&name.into(), "10.0.0.1"), AtomicUsize::new(0)))
+}
+
+#[tokio::test]
+async fn a_user_who_has_used_up_its_memory_for_offsets_keeps_nobody_else_out() {
+    let memory = ClientMemory::new("offsets", 200_000);
+    let node = Node::with_offsets_memory(&memory).await;
+    node.replicas.apply_image(&image(1, 1, 1, (5, 1), &[1]), None);
+    let (eve, mut groups) = (user("eve"), 0);
+    while node.commit_as(&eve, &format!("e{groups}"), 1, None).await == ErrorCode::None {
+        groups += 1;
+    }
+    assert!((20..25).contains(&groups), "{groups}");
+    assert_eq!(node.commit_as(&eve, "e0", 2, None).await, ErrorCode::None);
+    assert_eq!(node.commit_as(&user("bob"), "b", 1, None).await, ErrorCode::None);
+    let needed = node.shard.query(|machine| Ok(machine.durable().memory_bytes()));
+    assert_eq!(needed, Ok(memory.needed_and_max().0));
+    node.shard.resign();
+    assert_eq!(memory.needed_and_max().0, 0);
+}
+
+#[tokio::test]
+async fn offsets_count_before_they_are_committed() {
+    let memory = ClientMemory::new("offsets", usize::MAX);
+    let node = Node::with_offsets_memory(&memory).await;
+    assert_eq!(node.commit(7).await, ErrorCode::CoordinatorNotAvailable);
+    let after_one = memory.needed_and_max().0;
+    assert_eq!(node.commit(8).await, ErrorCode::CoordinatorNotAvailable);
+    assert!(memory.needed_and_max().0 > after_one);
+}
+
+#[tokio::test]
+async fn what_is_written_counts_for_the_client_until_it_is_refused() {
+    let node = Node::start().await;
+    node.replicas.apply_image(&image(1, 1, 1, (5, 1), &[1]), None);
+    let (eve, group_id) = (user("eve"), "g".repeat(8_000));
+    eve.count(995_000);
+    assert_eq!(node.commit_as(&eve, &group_id, 1, None).await, ErrorCode::None);
+    let refused = node.shard.submit(&eve, DeleteGroup { group_id: "g".into() }.into()).unwrap_err();
+    assert_eq!(refused, ErrorCode::CoordinatorLoadInProgress);
 }

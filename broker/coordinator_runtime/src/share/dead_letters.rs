@@ -158,6 +158,8 @@ impl ShareService {
         }
         let target = target
             .ok_or_else(|| Failure::Passes("this broker does not know the new topic yet".to_owned()))?;
+        let caller = live.lock().caller.clone();
+        caller.wait().await;
         // It is closed by nobody.
         let turn = self.dead_letter_turns.acquire().await;
         let contents = if copies_records(&image, group_id) {
@@ -169,6 +171,7 @@ impl ShareService {
         let (batch, filled) =
             dead_letter::fill(origin, letters, &contents, target.bytes_max, Clock::wall_ms())
                 .map_err(|error| Failure::Stays(error.to_string(), letters.to_vec()))?;
+        caller.count(batch.len());
         let partition =
             produce_request::PartitionData { index: target.partition, records: Some(Records::Bytes(batch)) };
         let request = ProduceRequest {

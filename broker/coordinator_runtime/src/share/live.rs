@@ -5,15 +5,17 @@
 //! the last session of the group ends here, or when the share coordinator reports that another broker has taken over.
 
 use std::net::IpAddr;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_coordinator::share_partition::{AcknowledgeType, Acknowledgement, SharePartition, StateWrite};
-use ottla_coordinator::share_state::{Command, NO_START_OFFSET, ShareKey};
+use ottla_coordinator::share_state::{Command, NO_START_OFFSET, ReadState, ShareKey};
 use ottla_link::Clock;
 use ottla_link::log_limit::LogLimit;
 use ottla_partitions::waiter::FetchInterest;
-use ottla_partitions::{Isolation, OffsetQuery, Partition};
+use ottla_partitions::{Isolation, OffsetQuery, OffsetSearch, Partition};
+use ottla_security::turns::Asker;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 use parking_lot::{Mutex, MutexGuard};
@@ -22,12 +24,24 @@ use uuid::Uuid;
 
 use super::settings::{self, GroupSettings, OffsetReset};
 use super::{Refused, ShareService};
+use crate::caller::Caller;
 use crate::client_memory::Taken;
 
 /// Estimated memory for a share-partition without its group's id.
 const LIVE_BYTES: usize = 2_048;
 /// How often a byte of that id counts: the requests to the share coordinator have copies.
 const GROUP_ID_COPIES: usize = 4;
+/// Estimated memory for a range of offsets that have the same state.
+const RANGE_BYTES: usize = 128;
+/// So many ranges are part of [`LIVE_BYTES`]. Members that process their records in order can go on with these when no memory is left.
+const RANGES_INCLUDED: usize = 8;
+/// A record of the share coordinator in its log, without the group's id and the batches.
+const STATE_RECORD_BYTES: usize = 128;
+
+/// Share-partitions that ask for their states at the same time. They leave most connections to the acknowledgements.
+pub(super) const LOADS_MAX: usize = 128;
+/// And those of the clients at one address.
+pub(super) const LOADS_PER_CLIENT_MAX: usize = 32;
 
 /// While members have locks, these are looked at so often at least.
 const LOCK_CHECK_MAX: Duration = Duration::from_millis(500);
@@ -54,6 +68,36 @@ pub(super) struct Inner {
     pub(super) writes_dead_letters: bool,
     saves: Vec<SaveWait>,
     interests: Vec<(Arc<FetchInterest>, u32)>,
+    /// The client that last got records. Its states and dead letters count for that one, also if they come of locks that expire.
+    pub(super) caller: Caller,
+    pub(super) memory: RangesMemory,
+}
+
+impl Inner {
+    /// Takes note of the memory that the ranges need now.
+    pub(super) fn weigh(&mut self) {
+        self.memory.note(self.machine.as_ref().map_or(0, SharePartition::ranges_count));
+    }
+}
+
+/// The memory of a share-partition, which grows with its ranges.
+pub(super) struct RangesMemory {
+    taken: Taken,
+    fixed_bytes: usize,
+}
+
+impl RangesMemory {
+    fn bytes(&self, ranges: usize) -> usize {
+        self.fixed_bytes + ranges.saturating_sub(RANGES_INCLUDED) * RANGE_BYTES
+    }
+
+    pub(super) fn has_room_for(&self, ranges: usize) -> bool {
+        self.taken.has_room_for(self.bytes(ranges))
+    }
+
+    fn note(&mut self, ranges: usize) {
+        self.taken.note(self.bytes(ranges));
+    }
 }
 
 /// See the module.
@@ -62,11 +106,10 @@ pub(super) struct LivePartition {
     pub(super) leader_epoch: i32,
     pub(super) replica: Arc<Partition>,
     inner: Mutex<Inner>,
-    _memory: Taken,
 }
 
 impl LivePartition {
-    fn new(key: ShareKey, leader_epoch: i32, replica: Arc<Partition>, memory: Taken) -> Arc<Self> {
+    fn new(key: ShareKey, leader_epoch: i32, replica: Arc<Partition>, memory: RangesMemory) -> Arc<Self> {
         let inner = Inner {
             machine: None,
             state_epoch: 0,
@@ -74,8 +117,10 @@ impl LivePartition {
             writes_dead_letters: false,
             saves: Vec::new(),
             interests: Vec::new(),
+            caller: Caller::default(),
+            memory,
         };
-        Arc::new(Self { key, leader_epoch, replica, inner: Mutex::new(inner), _memory: memory })
+        Arc::new(Self { key, leader_epoch, replica, inner: Mutex::new(inner) })
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -154,8 +199,8 @@ impl ShareService {
         {
             return Some(Arc::clone(known));
         }
-        let Some(memory) = self.live_memory.take(address, LIVE_BYTES + GROUP_ID_COPIES * key.group_id.len())
-        else {
+        let fixed_bytes = LIVE_BYTES + GROUP_ID_COPIES * key.group_id.len();
+        let Some(taken) = self.live_memory.take(address, fixed_bytes) else {
             // One of an earlier leadership must not keep the memory that its successor needs.
             let former = all.remove(key)?;
             drop(all);
@@ -163,7 +208,12 @@ impl ShareService {
             return None;
         };
         let key = ShareKey { group_id: key.group_id.detached(), ..*key };
-        let live = LivePartition::new(key.clone(), leader_epoch, Arc::clone(replica), memory);
+        let live = LivePartition::new(
+            key.clone(),
+            leader_epoch,
+            Arc::clone(replica),
+            RangesMemory { taken, fixed_bytes },
+        );
         let former = all.insert(key, Arc::clone(&live));
         drop(all);
         if let Some(former) = former {
@@ -172,8 +222,9 @@ impl ShareService {
         let (service, loading) = (Arc::clone(self), Arc::clone(&live));
         self.foundation.tasks.spawn(async move {
             let stopping = service.foundation.stopping.clone();
+            let asker = address.map_or_else(|| Asker::new("", ""), Asker::stranger);
             tokio::select! {
-                () = service.load(&loading) => {}
+                () = service.load(&loading, &asker) => {}
                 () = stopping.cancelled() => {}
             }
         });
@@ -189,11 +240,17 @@ impl ShareService {
         settings::of(&self.foundation.replicas.image(), group_id, self.options.limits)
     }
 
-    async fn load(self: &Arc<Self>, live: &Arc<LivePartition>) {
-        match self.restored(live).await {
+    async fn load(self: &Arc<Self>, live: &Arc<LivePartition>, asker: &Asker) {
+        match self.restored(live, asker).await {
             Ok((machine, state_epoch)) => {
                 let mut inner = live.lock();
+                if !inner.memory.has_room_for(machine.ranges_count()) {
+                    drop(inner);
+                    // A later fetch tries again.
+                    return live.end(ErrorCode::CoordinatorNotAvailable);
+                }
                 inner.machine = Some(machine);
+                inner.weigh();
                 inner.state_epoch = state_epoch;
                 drop(inner);
                 live.wake();
@@ -212,11 +269,28 @@ impl ShareService {
         }
     }
 
+    /// One fetch can start thousands of loads, so clients take turns.
+    async fn persist_in_turn(
+        &self,
+        live: &LivePartition,
+        asker: &Asker,
+        command: &Command,
+    ) -> Result<ReadState, Refused> {
+        // Nobody closes the semaphores, so this does not fail.
+        let _turn = self.load_turns.take(asker).await;
+        // If it has ended meanwhile, it must not hold up its successor.
+        let ended = live.inner.lock().ended;
+        match ended {
+            Some(error) => Err(error.into()),
+            None => self.persist(&live.key, command).await,
+        }
+    }
+
     /// What the share coordinator has. A start offset that is found here is written before anything is given to anybody:
     /// another leader would find another one, and leave out what came between.
-    async fn restored(&self, live: &LivePartition) -> Result<(SharePartition, i32), Refused> {
+    async fn restored(&self, live: &LivePartition, asker: &Asker) -> Result<(SharePartition, i32), Refused> {
         let leader_epoch = live.leader_epoch;
-        let state = self.persist(&live.key, &Command::Read { leader_epoch }).await?;
+        let state = self.persist_in_turn(live, asker, &Command::Read { leader_epoch }).await?;
         let settings = self.settings(&live.key.group_id);
         let mut start_offset = state.start_offset;
         if start_offset == NO_START_OFFSET {
@@ -228,7 +302,7 @@ impl ShareService {
                 delivery_complete_count: 0,
                 batches: Vec::new(),
             };
-            self.persist(&live.key, &begins).await?;
+            self.persist_in_turn(live, asker, &begins).await?;
         }
         let machine = SharePartition::restore(settings.limits, start_offset, &state.batches);
         let mut machine = machine.map_err(|error| {
@@ -245,19 +319,33 @@ impl ShareService {
         Ok((machine, state.state_epoch))
     }
 
+    /// Where a group begins that has never read the partition.
+    ///
     /// A search by time may decompress a large batch, and one fetch can start thousands. So they run one at a time, and not on a worker.
     async fn first_offset(
         &self,
         replica: &Arc<Partition>,
         settings: GroupSettings,
     ) -> Result<i64, ErrorCode> {
-        if !matches!(settings.reset, OffsetReset::By(_)) {
-            return first_offset(replica, settings);
+        let isolation = Some(Isolation::ReadUncommitted);
+        let latest = || replica.list_offset(OffsetQuery::Latest, isolation, -1).map(|found| found.offset);
+        let since_ms = match settings.reset {
+            OffsetReset::Latest => return latest(),
+            OffsetReset::Earliest => return Ok(replica.view().log_start_offset.max(0)),
+            OffsetReset::By(duration_ms) => Clock::wall_ms().saturating_sub(duration_ms).max(0),
+        };
+        let mut search = OffsetSearch::new(OffsetQuery::AtOrAfter(since_ms), isolation, -1);
+        loop {
+            // Only for one step, because a search can go over gigabytes.
+            let _turn = self.search_turn.lock().await;
+            let replica = Arc::clone(replica);
+            let step = tokio::task::spawn_blocking(move || replica.search_step(search)).await;
+            match step.unwrap_or(Err(ErrorCode::UnknownServerError))? {
+                ControlFlow::Break(found) if found.offset >= 0 => return Ok(found.offset),
+                ControlFlow::Break(_) => return latest(),
+                ControlFlow::Continue(rest) => search = rest,
+            }
         }
-        let _turn = self.search_turn.lock().await;
-        let replica = Arc::clone(replica);
-        let found = tokio::task::spawn_blocking(move || first_offset(&replica, settings)).await;
-        found.unwrap_or(Err(ErrorCode::UnknownServerError))
     }
 
     /// Takes what a member says of one partition; answers when it is written.
@@ -280,9 +368,15 @@ impl ShareService {
             if let Some(error) = inner.ended {
                 return Err(error);
             }
-            let machine = inner.machine.as_mut().ok_or(ErrorCode::InvalidRecordState)?;
+            let Inner { machine, memory, .. } = &mut *inner;
+            let machine = machine.as_mut().ok_or(ErrorCode::InvalidRecordState)?;
+            // One byte of a request can make a range. The member keeps its records, as after a write that failed.
+            if !memory.has_room_for(machine.ranges_after(said)) {
+                return Err(ErrorCode::CoordinatorNotAvailable);
+            }
             machine.set_limits(settings.limits);
             let number = machine.acknowledge(self.clock.monotonic_ms(), member, said)?;
+            inner.weigh();
             number.map(|number| {
                 let (sender, receiver) = oneshot::channel();
                 inner.saves.push((number, sender));
@@ -328,6 +422,20 @@ impl ShareService {
         of_it.map(|(_, live)| Arc::clone(live)).collect()
     }
 
+    /// As [`Self::persist`], for a client: it waits until the client is within its rate, and counts the record for it.
+    pub async fn persist_for(
+        &self,
+        caller: &Caller,
+        key: &ShareKey,
+        command: &Command,
+    ) -> Result<(), Refused> {
+        let batches =
+            if let Command::Write { batches, .. } = command { size_of_val(&batches[..]) } else { 0 };
+        caller.wait().await;
+        caller.count(STATE_RECORD_BYTES + key.group_id.len() + batches);
+        self.persist(key, command).await.map(drop)
+    }
+
     /// Writes what there is to write, if nothing is on its way.
     pub(super) fn save(self: &Arc<Self>, live: &Arc<LivePartition>) {
         let write = live.lock().machine.as_mut().and_then(SharePartition::begin_write);
@@ -345,7 +453,10 @@ impl ShareService {
     async fn write(self: &Arc<Self>, live: &Arc<LivePartition>, first: StateWrite) {
         let mut next = Some(first);
         while let Some(write) = next {
-            let state_epoch = live.lock().state_epoch;
+            let (state_epoch, caller) = {
+                let inner = live.lock();
+                (inner.state_epoch, inner.caller.clone())
+            };
             let command = Command::Write {
                 state_epoch,
                 leader_epoch: live.leader_epoch,
@@ -353,13 +464,14 @@ impl ShareService {
                 delivery_complete_count: write.delivery_complete_count,
                 batches: write.batches,
             };
-            let outcome = self.persist(&live.key, &command).await.map(drop);
+            let outcome = self.persist_for(&caller, &live.key, &command).await;
             let error = outcome.err().map(|refused| refused.error);
             let (answered, is_saved): (Vec<SaveWait>, bool) = {
                 let mut inner = live.lock();
-                let Inner { machine, saves, .. } = &mut *inner;
+                let Inner { machine, saves, memory, .. } = &mut *inner;
                 let Some(machine) = machine else { return };
                 machine.write_done(error.is_none());
+                memory.note(machine.ranges_count());
                 let (answered, left) =
                     std::mem::take(saves).into_iter().partition(|(at, _)| *at <= write.number);
                 *saves = left;
@@ -471,24 +583,6 @@ impl ShareService {
     }
 }
 
-/// Where a group begins that has never read the partition.
-fn first_offset(replica: &Partition, settings: GroupSettings) -> Result<i64, ErrorCode> {
-    let latest = || {
-        let found = replica.list_offset(OffsetQuery::Latest, Some(Isolation::ReadUncommitted), -1);
-        found.map(|found| found.offset)
-    };
-    match settings.reset {
-        OffsetReset::Latest => latest(),
-        OffsetReset::Earliest => Ok(replica.view().log_start_offset.max(0)),
-        OffsetReset::By(duration_ms) => {
-            let since_ms = Clock::wall_ms().saturating_sub(duration_ms).max(0);
-            let query = OffsetQuery::AtOrAfter(since_ms);
-            let found = replica.list_offset(query, Some(Isolation::ReadUncommitted), -1)?;
-            if found.offset >= 0 { Ok(found.offset) } else { latest() }
-        }
-    }
-}
-
 /// Whether the share coordinator knows of somebody newer.
 fn is_outdated(error: ErrorCode) -> bool {
     !matches!(
@@ -514,5 +608,37 @@ fn partition_error(error: ErrorCode) -> ErrorCode {
         ErrorCode::FencedLeaderEpoch | ErrorCode::NotLeaderOrFollower => ErrorCode::NotLeaderOrFollower,
         ErrorCode::FencedStateEpoch => ErrorCode::FencedStateEpoch,
         _ => ErrorCode::UnknownServerError,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_coordinator::share_partition::{AcquireMode, FetchedBatch, ShareLimits, Wanted};
+
+    use super::*;
+    use crate::client_memory::ClientMemory;
+
+    #[test]
+    fn ranges_count_for_the_client_and_only_a_few_are_free() {
+        let all = <ClientMemory>::new("tests", 1 << 20);
+        let taken = all.take(Some(IpAddr::from([10, 0, 0, 1])), LIVE_BYTES).unwrap();
+        let mut memory = RangesMemory { taken, fixed_bytes: LIVE_BYTES };
+        let mut machine = SharePartition::restore(ShareLimits::default(), 0, &[]).unwrap();
+        let wanted = Wanted { records_max: 1, batch_size: 1, mode: AcquireMode::BatchOptimized };
+        machine.acquire(0, &"m".into(), 0, &[FetchedBatch { first: 0, last: 9_999, is_void: false }], wanted);
+        let alternating = |last: i64| {
+            let kind = |at| if at % 2 == 0 { AcknowledgeType::Release } else { AcknowledgeType::Accept };
+            [Acknowledgement { first: 0, last, types: (0..=last).map(kind).collect() }]
+        };
+        assert!(!memory.has_room_for(machine.ranges_after(&alternating(9_999))));
+        assert_eq!(machine.ranges_after(&alternating(999)), 1_001);
+        assert!(memory.has_room_for(1_001));
+        machine.acknowledge(0, "m", &alternating(999)).unwrap();
+        memory.note(machine.ranges_count());
+        assert_eq!(all.needed_and_max().0, LIVE_BYTES + (1_001 - RANGES_INCLUDED) * RANGE_BYTES);
+        let rest = [Acknowledgement { first: 1_000, last: 9_999, types: vec![AcknowledgeType::Accept] }];
+        assert_eq!(machine.ranges_after(&rest), 1_001, "a whole range needs no memory");
+        drop(memory);
+        assert_eq!(all.needed_and_max().0, 0);
     }
 }

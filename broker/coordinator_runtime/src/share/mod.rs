@@ -33,6 +33,7 @@ use ottla_link::ControllerClient;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::internal_topics::SHARE_GROUP_STATE;
 use ottla_proto::controller as proto;
+use ottla_security::turns::Turns;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 use parking_lot::Mutex;
@@ -176,6 +177,8 @@ pub struct ShareService {
     /// Limits how many tasks build batches of dead letters at the same time.
     dead_letter_turns: Semaphore,
     dead_letter_leaders: Peers,
+    /// For the requests to share coordinators that load share-partitions.
+    load_turns: Turns,
     /// Held during a search for a first offset by time.
     search_turn: tokio::sync::Mutex<()>,
     /// What is counted.
@@ -202,6 +205,7 @@ impl ShareService {
             lock_taken: Notify::new(),
             dead_letter_turns: Semaphore::new(dead_letters::WRITES_AT_ONCE),
             dead_letter_leaders: Peers::new("ottla-dead-letters", dead_letters::ANSWER_TIMEOUT),
+            load_turns: Turns::new(live::LOADS_MAX, live::LOADS_PER_CLIENT_MAX),
             search_turn: tokio::sync::Mutex::default(),
             counters: ShareCounters::default(),
         });

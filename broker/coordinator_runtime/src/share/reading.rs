@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_coordinator::share_partition::session::{Partition as SessionPartition, SessionKey};
-use ottla_coordinator::share_partition::{AcquiredRecords, FetchedBatch, SharePartition, Wanted};
+use ottla_coordinator::share_partition::{
+    AcquiredRecords, FetchedBatch, ShareLimits, SharePartition, Wanted,
+};
 use ottla_coordinator::share_state::ShareKey;
 use ottla_link::log_limit::LogLimit;
 use ottla_partitions::read::FetchPartition;
@@ -19,8 +21,9 @@ use ottla_wire::text::Text;
 use tokio::time::Instant;
 
 use super::ShareService;
-use super::live::LivePartition;
+use super::live::{Inner, LivePartition};
 use super::settings::GroupSettings;
+use crate::caller::Caller;
 use crate::client_memory::ShardMemory;
 
 /// What is read of one partition at a time, in bytes: the batches are looked at here before they are sent.
@@ -48,6 +51,8 @@ pub struct ShareFetch {
     pub partitions: Vec<SessionPartition>,
     /// Limits the files that the answer refers to.
     pub reader: Reader,
+    /// What is written because of these records counts for it.
+    pub caller: Caller,
 }
 
 /// Records of a file.
@@ -258,7 +263,7 @@ impl ShareService {
                 continue;
             };
             let wanted = Wanted { records_max: records_left, ..fetch.wanted };
-            let answer = self.look_at(member_id, &live, settings, wanted, bytes_left);
+            let answer = self.look_at(member_id, &fetch.caller, &live, settings, wanted, bytes_left);
             let Some(answer) = answer else { continue };
             records_left -= answer.acquired.iter().map(|part| part.last - part.first + 1).sum::<i64>();
             bytes_left =
@@ -272,6 +277,7 @@ impl ShareService {
     fn look_at(
         self: &Arc<Self>,
         member_id: &Text,
+        caller: &Caller,
         live: &Arc<LivePartition>,
         settings: GroupSettings,
         wanted: Wanted,
@@ -286,15 +292,27 @@ impl ShareService {
             let passes = matches!(error, ErrorCode::CoordinatorNotAvailable | ErrorCode::FencedStateEpoch);
             return (!passes).then(|| SharePartitionAnswer::refused(partition, error));
         }
-        let machine = inner.machine.as_mut()?;
-        machine.set_limits(settings.limits);
+        let Inner { machine, memory, .. } = &mut *inner;
+        let machine = machine.as_mut()?;
+        // Without memory for another range, members get only the records that came back. Those make room when they are finished.
+        let has_room = memory.has_room_for(machine.ranges_count() + 1);
+        machine.set_limits(if has_room {
+            settings.limits
+        } else {
+            ShareLimits { record_locks: 0, ..settings.limits }
+        });
         let expired = machine.expire_locks(self.clock.monotonic_ms());
         let answer = self.acquire(member_id, live, machine, settings.isolation, wanted, bytes_max);
+        inner.weigh();
+        let has_acquired = answer.as_ref().is_some_and(|answer| !answer.acquired.is_empty());
+        if has_acquired {
+            inner.caller = caller.clone();
+        }
         drop(inner);
         if expired {
             self.save(live);
         }
-        if answer.as_ref().is_some_and(|answer| !answer.acquired.is_empty()) {
+        if has_acquired {
             self.lock_taken.notify_one();
         }
         answer

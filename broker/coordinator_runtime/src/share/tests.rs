@@ -156,6 +156,7 @@ async fn a_fetch_ends_with_its_session_and_leaves_no_share_partitions_behind() {
     );
     let fetch = |wait| ShareFetch {
         reader: Default::default(),
+        caller: Default::default(),
         group_id: "g".into(),
         member_id: "m".into(),
         wait,

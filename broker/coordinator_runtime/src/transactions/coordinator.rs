@@ -16,6 +16,7 @@ use tokio::sync::oneshot;
 
 use super::TransactionOptions;
 use super::markers::MarkerSender;
+use crate::caller::Caller;
 use crate::client_memory::{ClientMemory, ShardMemory};
 use crate::shard::{self, Beside, Coordinator, Regularly, Shard};
 
@@ -29,7 +30,7 @@ pub struct MarkersAndMemory {
 impl Beside<TransactionCoordinator> for MarkersAndMemory {
     fn carry_out(&mut self, shard: &Arc<Shard<TransactionCoordinator>>, effects: &mut Effects) {
         for markers in std::mem::take(&mut effects.markers) {
-            self.markers.send(shard, markers);
+            self.markers.send(shard, self.memory.client(&markers.transactional_id), markers);
         }
         self.memory.note(std::mem::take(&mut effects.memory), None);
     }
@@ -120,14 +121,17 @@ impl Shard<TransactionCoordinator> {
     /// sent it. Partitions that a broker adds for a producer count against the address that the id counts against.
     pub(super) fn submit(
         self: &Arc<Self>,
+        caller: &Caller,
         command: &Command,
         client: Option<IpAddr>,
     ) -> Result<oneshot::Receiver<Reply>, ErrorCode> {
+        caller.check()?;
         self.request(|machine, MarkersAndMemory { memory, .. }, now, token, effects| {
-            let address = client.or_else(|| memory.address(command.transactional_id()));
+            let address = client.or_else(|| memory.client(command.transactional_id()));
             machine.set_ids_bytes_left(memory.left(address));
             machine.step(now, token, command, effects);
             memory.note(std::mem::take(&mut effects.memory), address);
+            caller.count_appends(effects.appends.iter());
         })
     }
 

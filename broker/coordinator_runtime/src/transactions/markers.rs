@@ -3,8 +3,11 @@
 //! Each broker has its own queue and task, so a broker that does not answer delays only its own markers. A failed marker is
 //! reported and not repeated here: the state machine asks again, and the partition may have another leader by then. The number of
 //! waiting markers is limited by the partitions in open transactions.
+//!
+//! That can be millions, so they do not wait in one line. Clients take turns, and so do the small and the large transactions of one client.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,10 +35,74 @@ const WRITE_MARKERS_VERSION: i16 = 2;
 /// Transactions in one request.
 const MARKERS_PER_REQUEST_MAX: usize = 1_000;
 /// A request takes no further transaction once it has so many partitions. A broker refuses a request with too many items, however often
-/// it comes, and with it the markers of all other producers.
-const PARTITIONS_PER_REQUEST: usize = 20_000;
+/// it comes, and with it the markers of all other producers. And the next transaction waits for the whole request.
+const PARTITIONS_PER_REQUEST: usize = 5_000;
+/// Markers of one transaction that are written before the next lane has its turn.
+const PARTITIONS_PER_TURN: usize = 250;
 /// While an answer is awaited: how often it is looked at whether the broker is alive at all.
 const ALIVE_CHECK: Duration = Duration::from_millis(500);
+
+/// The transactions that wait in one line.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+struct Lane {
+    /// The address that the transactional id counts against; not known after a load.
+    client: Option<IpAddr>,
+    /// The logarithm of the number of partitions. Many users can have the same address.
+    size: u32,
+}
+
+impl Lane {
+    fn new(client: Option<IpAddr>, partitions: usize) -> Self {
+        Self { client, size: partitions.max(1).ilog2() }
+    }
+}
+
+/// What waits for one destination.
+struct Queue<T> {
+    arriving: mpsc::UnboundedReceiver<(Lane, T)>,
+    /// None of them is empty.
+    lanes: HashMap<Lane, VecDeque<T>>,
+    /// The lanes, in the order of their next turns.
+    turns: VecDeque<Lane>,
+}
+
+impl<T> Queue<T> {
+    fn new(arriving: mpsc::UnboundedReceiver<(Lane, T)>) -> Self {
+        Self { arriving, lanes: HashMap::new(), turns: VecDeque::new() }
+    }
+
+    fn push(&mut self, (lane, job): (Lane, T)) {
+        let jobs = self.lanes.entry(lane).or_default();
+        if jobs.is_empty() {
+            self.turns.push_back(lane);
+        }
+        jobs.push_back(job);
+    }
+
+    /// The first job of the lane whose turn it is.
+    fn try_next(&mut self) -> Option<T> {
+        while let Ok(arrived) = self.arriving.try_recv() {
+            self.push(arrived);
+        }
+        let lane = self.turns.pop_front()?;
+        let jobs = self.lanes.get_mut(&lane)?;
+        let job = jobs.pop_front();
+        if jobs.is_empty() {
+            self.lanes.remove(&lane);
+        } else {
+            self.turns.push_back(lane);
+        }
+        job
+    }
+
+    /// Waits for a job. `None`: no more can come.
+    async fn next(&mut self) -> Option<T> {
+        match self.try_next() {
+            Some(job) => Some(job),
+            None => self.arriving.recv().await.map(|(_, job)| job),
+        }
+    }
+}
 
 /// Markers for one destination.
 struct Job {
@@ -60,7 +127,7 @@ impl Job {
 
 /// Takes markers from the coordinators of this broker. Sending never blocks and never calls back at once.
 pub(super) struct MarkerSender {
-    jobs: mpsc::UnboundedSender<(Arc<Shard<TransactionCoordinator>>, SendMarkers)>,
+    jobs: mpsc::UnboundedSender<(Arc<Shard<TransactionCoordinator>>, Lane, SendMarkers)>,
 }
 
 impl MarkerSender {
@@ -83,9 +150,15 @@ impl MarkerSender {
         Arc::new(Self { jobs })
     }
 
-    pub(super) fn send(&self, shard: &Arc<Shard<TransactionCoordinator>>, markers: SendMarkers) {
+    pub(super) fn send(
+        &self,
+        shard: &Arc<Shard<TransactionCoordinator>>,
+        client: Option<IpAddr>,
+        markers: SendMarkers,
+    ) {
+        let lane = Lane::new(client, markers.partitions.len());
         // The task ends only with the broker.
-        drop(self.jobs.send((Arc::clone(shard), markers)));
+        drop(self.jobs.send((Arc::clone(shard), lane, markers)));
     }
 }
 
@@ -118,11 +191,10 @@ impl Delivery {
     /// Hands each partition's marker to the task of its leader.
     async fn sort(
         self: Arc<Self>,
-        mut jobs: mpsc::UnboundedReceiver<(Arc<Shard<TransactionCoordinator>>, SendMarkers)>,
+        mut jobs: mpsc::UnboundedReceiver<(Arc<Shard<TransactionCoordinator>>, Lane, SendMarkers)>,
     ) {
-        let mut destinations: HashMap<i32, mpsc::UnboundedSender<Job>> = HashMap::new();
-        let own_id = self.replicas.shared().options.broker_id;
-        while let Some((shard, markers)) = jobs.recv().await {
+        let mut destinations: HashMap<i32, mpsc::UnboundedSender<(Lane, Job)>> = HashMap::new();
+        while let Some((shard, lane, markers)) = jobs.recv().await {
             let image = self.replicas.image();
             let mut by_broker: HashMap<i32, Vec<TopicPartition>> = HashMap::new();
             let mut outcomes = Vec::new();
@@ -145,20 +217,32 @@ impl Delivery {
                 shard.markers_answered(markers.token, &outcomes);
             }
             for (broker, partitions) in by_broker {
-                let job = Job {
-                    shard: Arc::clone(&shard),
-                    token: markers.token,
-                    marker,
-                    transaction_version: i8::try_from(markers.transaction_version.0).unwrap_or(0),
-                    partitions,
-                };
-                if broker == own_id {
-                    self.write_here(job);
-                    continue;
-                }
                 let queue = destinations.entry(broker).or_insert_with(|| self.destination(broker));
-                // Its task ends only with the broker.
-                drop(queue.send(job));
+                for part in partitions.chunks(PARTITIONS_PER_TURN) {
+                    let job = Job {
+                        shard: Arc::clone(&shard),
+                        token: markers.token,
+                        marker,
+                        transaction_version: i8::try_from(markers.transaction_version.0).unwrap_or(0),
+                        partitions: part.to_vec(),
+                    };
+                    // Its task ends only with the broker.
+                    drop(queue.send((lane, job)));
+                }
+            }
+        }
+    }
+
+    /// The markers for the partitions that this broker leads.
+    async fn serve_here(&self, mut jobs: Queue<Job>) {
+        let mut written = 0;
+        while let Some(job) = jobs.next().await {
+            written += job.partitions.len();
+            self.write_here(job);
+            // Appends do not wait, so nothing else would give up the thread.
+            if written >= PARTITIONS_PER_TURN {
+                written = 0;
+                tokio::task::yield_now().await;
             }
         }
     }
@@ -177,12 +261,12 @@ impl Delivery {
         });
     }
 
-    fn destination(self: &Arc<Self>, broker: i32) -> mpsc::UnboundedSender<Job> {
+    fn destination(self: &Arc<Self>, broker: i32) -> mpsc::UnboundedSender<(Lane, Job)> {
         let (sender, receiver) = mpsc::unbounded_channel();
         let (delivery, stopping) = (Arc::clone(self), self.stopping.clone());
         self.tasks.spawn(async move {
             tokio::select! {
-                () = delivery.serve(broker, receiver) => {}
+                () = delivery.serve(broker, Queue::new(receiver)) => {}
                 () = stopping.cancelled() => {}
             }
         });
@@ -190,8 +274,11 @@ impl Delivery {
     }
 
     /// One broker's markers, a request at a time.
-    async fn serve(&self, broker: i32, mut jobs: mpsc::UnboundedReceiver<Job>) {
+    async fn serve(&self, broker: i32, mut jobs: Queue<Job>) {
         static UNREACHABLE: LogLimit = LogLimit::of_troubles();
+        if broker == self.replicas.shared().options.broker_id {
+            return self.serve_here(jobs).await;
+        }
         let mut connection: Option<Peer> = None;
         let mut batch = Vec::new();
         while next_request(&mut jobs, &mut batch, |job| job.partitions.len()).await {
@@ -255,18 +342,14 @@ impl Delivery {
 }
 
 /// Waits for jobs and moves those for one request into `batch`. Returns false if no more can come.
-async fn next_request<T>(
-    jobs: &mut mpsc::UnboundedReceiver<T>,
-    batch: &mut Vec<T>,
-    partitions_of: fn(&T) -> usize,
-) -> bool {
-    let mut next = jobs.recv().await;
+async fn next_request<T>(jobs: &mut Queue<T>, batch: &mut Vec<T>, partitions_of: fn(&T) -> usize) -> bool {
+    let mut next = jobs.next().await;
     let mut partitions = 0;
     while let Some(job) = next {
         partitions += partitions_of(&job);
         batch.push(job);
         let has_room = batch.len() < MARKERS_PER_REQUEST_MAX && partitions < PARTITIONS_PER_REQUEST;
-        next = if has_room { jobs.try_recv().ok() } else { None };
+        next = if has_room { jobs.try_next() } else { None };
     }
     !batch.is_empty()
 }
@@ -401,9 +484,10 @@ mod tests {
 
     #[tokio::test]
     async fn large_transactions_go_into_several_requests() {
-        let (sender, mut jobs) = mpsc::unbounded_channel();
+        let (sender, receiver) = mpsc::unbounded_channel();
+        let mut jobs = Queue::new(receiver);
         for partitions in [1, PARTITIONS_PER_REQUEST, 2, 3] {
-            sender.send(partitions).unwrap();
+            sender.send((Lane::new(None, 1), partitions)).unwrap();
         }
         drop(sender);
         let (mut requests, mut batch) = (Vec::new(), Vec::new());
@@ -411,5 +495,21 @@ mod tests {
             requests.push(std::mem::take(&mut batch));
         }
         assert_eq!(requests, [[1, PARTITIONS_PER_REQUEST], [2, 3]]);
+    }
+
+    #[test]
+    fn small_transactions_and_other_clients_do_not_wait_behind_many_large_ones() {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        let mut jobs = Queue::new(receiver);
+        let (eve, bob) = (Some(IpAddr::from([10, 0, 0, 1])), Some(IpAddr::from([10, 0, 0, 2])));
+        for _ in 0..1_000 {
+            sender.send((Lane::new(eve, 9_000), "large")).unwrap();
+        }
+        assert_eq!(jobs.try_next(), Some("large"));
+        sender.send((Lane::new(eve, 3), "small")).unwrap();
+        sender.send((Lane::new(bob, 9_000), "other")).unwrap();
+        let order: Vec<_> = std::iter::from_fn(|| jobs.try_next()).collect();
+        assert_eq!(order[..4], ["large", "small", "other", "large"]);
+        assert!(order.len() == 1_001 && jobs.lanes.is_empty());
     }
 }

@@ -32,6 +32,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::caller::Caller;
 use crate::client_memory::{ClientMemory, ShardMemory};
 use crate::groups::GroupService;
 use crate::peers::Peers;
@@ -139,24 +140,30 @@ impl TransactionService {
     }
 
     /// Carries a command out and gives its reply, when that is true.
-    pub async fn submit<Q: Question<Command, Reply>>(&self, question: Q) -> Q::Reply {
-        self.submit_of(None, question).await
+    pub async fn submit<Q: Question<Command, Reply>>(&self, caller: &Caller, question: Q) -> Q::Reply {
+        self.submit_of(caller, None, question).await
     }
 
     /// Likewise, for the client at an address: what the command needs in memory counts against that.
     pub async fn submit_of<Q: Question<Command, Reply>>(
         &self,
+        caller: &Caller,
         client_host: Option<&str>,
         question: Q,
     ) -> Q::Reply {
-        let outcome = self.carry_out(client_host, question.clone().into()).await;
+        let outcome = self.carry_out(caller, client_host, question.clone().into()).await;
         question.reply(outcome)
     }
 
-    async fn carry_out(&self, client_host: Option<&str>, mut command: Command) -> Result<Reply, ErrorCode> {
+    async fn carry_out(
+        &self,
+        caller: &Caller,
+        client_host: Option<&str>,
+        mut command: Command,
+    ) -> Result<Reply, ErrorCode> {
         let client = ShardMemory::address_of(client_host);
         for _ in 0..PRODUCER_IDS_PER_COMMAND_MAX {
-            let begun = self.shard_of(command.transactional_id())?.submit(&command, client);
+            let begun = self.shard_of(command.transactional_id())?.submit(caller, &command, client);
             match reply_of(begun).await? {
                 Reply::ProducerIdNeeded => {}
                 reply => return Ok(reply),

@@ -17,6 +17,7 @@ use ottla_wire::text::Text;
 use tokio::time::Instant;
 
 use super::TransactionService;
+use crate::caller::Caller;
 
 /// The property that turns the questions about transactions version 1 off, while brokers run.
 const VERIFICATION: &str = "transaction.partition.verification.enable";
@@ -70,7 +71,7 @@ impl TransactionService {
             partitions: partitions.clone(),
             wait_ms_max: ADDITION_WAIT_MS_MAX,
         };
-        Ok(vec![self.submit(command).await; partitions.len()])
+        Ok(vec![self.submit(&Caller::default(), command).await; partitions.len()])
     }
 
     async fn ask_elsewhere(&self, question: &Question) -> Result<Vec<ErrorCode>, ErrorCode> {

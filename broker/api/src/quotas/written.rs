@@ -1,0 +1,213 @@
+//! Limits what the coordinators write for a client.
+//!
+//! With a `producer_byte_rate`, what exceeds the size of the request counts for that quota, so the client's producers have less. Its
+//! requests to the coordinators wait only if these writes alone are above the rate: a busy producer must not hold up commits and heartbeats.
+//! Without that quota, only what is far more than the request counts, against a fixed rate.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use ottla_coordinator_runtime::caller::{Account, Caller, Owner};
+use ottla_security::Principal;
+use ottla_wire::api::ApiKey;
+use ottla_wire::text::Text;
+
+use super::rate::Rate;
+use super::{DEBT_MAX, OVERDRAFT_MAX, QuotaKind, Quotas, SHORT_DEBT_MAX, Sharers, tell};
+use crate::handlers::{Answer, Call, Response};
+
+/// Without a quota, so many times the size of a request does not count. An ordinary commit writes up to ten times its size.
+const FREE_FACTOR: usize = 32;
+/// Bytes per second beyond that, for a user at one address.
+const RATE_WITHOUT_QUOTA: f64 = 8.0 * 1024.0 * 1024.0;
+/// Bytes per second that the coordinators write for a client however low its quota is. Users who only consume often have a tiny one.
+const RATE_MIN: f64 = 1024.0 * 1024.0;
+/// The longest pause, in milliseconds. The same connection carries a member's heartbeats.
+const PAUSE_MS_MAX: i32 = 1_000;
+
+/// Who shares a rate.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) enum Writers {
+    OfQuota(Sharers),
+    Client(Owner),
+}
+
+/// What is written because of one request, also after its answer.
+pub struct WriteCharge {
+    quotas: Arc<Quotas>,
+    principal: Arc<Principal>,
+    client_id: Text,
+    owner: Owner,
+    writers: Writers,
+    /// Bytes per second.
+    limit: f64,
+    /// What can still be written before it counts.
+    free_bytes: AtomicUsize,
+}
+
+impl std::fmt::Debug for WriteCharge {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_tuple("WriteCharge").field(&self.writers).finish()
+    }
+}
+
+impl WriteCharge {
+    /// The caller for a request. Those of other APIs make no coordinator write, and cost nothing here.
+    pub fn caller(quotas: &Arc<Quotas>, call: &Call) -> Caller {
+        match call.api_key {
+            ApiKey::OffsetCommit
+            | ApiKey::OffsetDelete
+            | ApiKey::JoinGroup
+            | ApiKey::SyncGroup
+            | ApiKey::LeaveGroup
+            | ApiKey::DeleteGroups
+            | ApiKey::ConsumerGroupHeartbeat
+            | ApiKey::StreamsGroupHeartbeat
+            | ApiKey::ShareGroupHeartbeat
+            | ApiKey::ShareFetch
+            | ApiKey::AlterShareGroupOffsets
+            | ApiKey::DeleteShareGroupOffsets
+            | ApiKey::InitProducerId
+            | ApiKey::AddPartitionsToTxn
+            | ApiKey::AddOffsetsToTxn
+            | ApiKey::TxnOffsetCommit
+            | ApiKey::EndTxn => Caller::new(Self::new(
+                quotas,
+                &call.principal,
+                call.client_name(),
+                &call.client_host,
+                call.request_bytes,
+            )),
+            _ => Caller::default(),
+        }
+    }
+
+    fn new(
+        quotas: &Arc<Quotas>,
+        principal: &Arc<Principal>,
+        client_id: &str,
+        host: &str,
+        request_bytes: usize,
+    ) -> Self {
+        let owner = Owner::new(&principal.name, host);
+        let (writers, limit, free_bytes) =
+            match quotas.limits.load().limit(QuotaKind::Produce, &principal.name, client_id) {
+                Some((limit, sharers)) => (Writers::OfQuota(sharers), limit.max(RATE_MIN), request_bytes),
+                None => (Writers::Client(owner.clone()), RATE_WITHOUT_QUOTA, FREE_FACTOR * request_bytes),
+            };
+        // A copy, because a share-partition keeps this for longer than the request.
+        let client_id =
+            if matches!(writers, Writers::OfQuota(_)) { Text::from(client_id) } else { Text::default() };
+        let (quotas, principal) = (Arc::clone(quotas), Arc::clone(principal));
+        Self { quotas, principal, client_id, owner, writers, limit, free_bytes: AtomicUsize::new(free_bytes) }
+    }
+
+    /// Has the answer tell the client to be quiet, if it is above its rate by then.
+    pub fn apply(caller: &Caller, key: ApiKey, version: i16, answer: Answer) -> Answer {
+        let Some(account) = caller.account().cloned() else { return answer };
+        let told = move |response: Response| match account.pause_ms() {
+            0 => response,
+            pause_ms => tell(response, key, version, pause_ms),
+        };
+        match answer {
+            Answer::Waiting(answer) => Answer::Waiting(Box::pin(async move { told(answer.await) })),
+            Answer::Exclusive(answer) => Answer::Exclusive(Box::pin(async move { told(answer.await) })),
+            // These have written nothing.
+            other => other,
+        }
+    }
+
+    /// How long it takes until the debt is at most so many times the burst, in milliseconds.
+    fn debt_ms(&self, debt_max: f64) -> i32 {
+        let (now_ms, windows) = (self.quotas.now_ms(), self.quotas.windows.client);
+        let mut written = self.quotas.written.lock();
+        written
+            .get_mut(&self.writers, &self.principal.name)
+            .map_or(0, |rate| rate.overdrawn_ms(self.limit, now_ms, windows, debt_max))
+    }
+}
+
+impl Account for WriteCharge {
+    fn owner(&self) -> &Owner {
+        &self.owner
+    }
+
+    fn count(&self, bytes: usize) {
+        let spend = |free: usize| Some(free.saturating_sub(bytes));
+        let free_bytes =
+            self.free_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, spend).unwrap_or(0);
+        let bytes = bytes.saturating_sub(free_bytes);
+        if bytes == 0 {
+            return;
+        }
+        if matches!(self.writers, Writers::OfQuota(_)) {
+            // Only a short debt: with a larger one, the client's records would be refused for as long as it commits.
+            self.quotas.with_rate(
+                QuotaKind::Produce,
+                &self.principal,
+                &self.client_id,
+                |rate, limit, now_ms, windows| {
+                    rate.charge(bytes as f64, limit, now_ms, windows, SHORT_DEBT_MAX)
+                },
+            );
+        }
+        let (now_ms, windows) = (self.quotas.now_ms(), self.quotas.windows.client);
+        let is_idle = |rate: &Rate| now_ms.saturating_sub(rate.last_ms()) >= windows.memory_ms();
+        let mut written = self.quotas.written.lock();
+        let rate = written.entry(self.writers.clone(), || Arc::clone(&self.principal.name), now_ms, is_idle);
+        rate.charge(bytes as f64, self.limit, now_ms, windows, DEBT_MAX);
+    }
+
+    fn pause_ms(&self) -> i32 {
+        self.debt_ms(0.0).min(PAUSE_MS_MAX)
+    }
+
+    fn is_overdrawn(&self) -> bool {
+        self.debt_ms(OVERDRAFT_MAX) > 0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::quotas::{QuotaLimits, QuotaWindows};
+
+    fn request(quotas: &Arc<Quotas>, user: &str, bytes: usize) -> WriteCharge {
+        WriteCharge::new(quotas, &Arc::new(Principal::user(user)), "c", "10.0.0.1", bytes)
+    }
+
+    #[test]
+    fn without_a_quota_only_writes_far_larger_than_their_requests_are_limited() {
+        let quotas = Quotas::new(QuotaWindows::default());
+        for _ in 0..1_000 {
+            request(&quotas, "bob", 100_000).count(1_000_000);
+            request(&quotas, "eve", 10_000).count(1_000_000);
+        }
+        let (bob, eve) = (request(&quotas, "bob", 1), request(&quotas, "eve", 1));
+        assert_eq!((bob.pause_ms(), bob.is_overdrawn()), (0, false));
+        assert_eq!((eve.pause_ms(), eve.is_overdrawn()), (PAUSE_MS_MAX, true));
+    }
+
+    #[test]
+    fn writes_count_for_the_producer_quota_but_producers_do_not_hold_up_commits() {
+        let quotas = Quotas::new(QuotaWindows::default());
+        let mut limits = QuotaLimits::default();
+        limits.set(&[("user", None)], "producer_byte_rate", 10_000.0);
+        quotas.publish(limits);
+        let produce = |bytes| quotas.count_bytes(QuotaKind::Produce, &Principal::user("u"), "c", bytes);
+        let commit = request(&quotas, "u", 200_000);
+        commit.count(200_000);
+        assert_eq!(produce(1), 0);
+        commit.count(200_000);
+        assert!(produce(1) > 0);
+        commit.count(5_000_000);
+        assert!(
+            quotas.count_produced(&Principal::user("u"), "c", 1, true).is_ok(),
+            "slowed down, but not refused"
+        );
+        assert!(produce(100_000_000) > 0);
+        assert_eq!((commit.pause_ms(), commit.is_overdrawn()), (0, false));
+        commit.count(100_000_000);
+        assert!(commit.is_overdrawn());
+    }
+}
