@@ -26,6 +26,7 @@ SETTLE_SECONDS_MAX = 60
 def pytest_addoption(parser):
     parser.addoption("--product", choices=["ottla", "kafka"], default="ottla", help="what the nodes run")
     parser.addoption("--ottla", default=str(ROOT / "target" / "release" / "ottla"), help="the binary of Ottla")
+    parser.addoption("--old-ottla", help="the binary that test_upgrade.py upgrades from; by default, it builds the last release")
     parser.addoption("--kills", type=int, default=2, help="how often test_streams.py kills a broker under exactly_once_v2")
     parser.addoption("--gigabytes", type=float, default=1.5, help="how much is on the disks when test_adopt_cluster.py measures the time")
     parser.addoption("--minutes", type=float, default=2, help="for how long test_tiered_faults.py causes faults")
