@@ -1,5 +1,9 @@
 """Foreign clients over TLS, with certificates, and with every mechanism of SASL; and Kafka's tools behind an authorizer."""
+import socket
+import ssl
+import struct
 import threading
+import time
 import uuid
 
 import confluent_kafka
@@ -292,3 +296,39 @@ def test_a_web_interface_reads_all_that_it_may(secure, as_admin):
         assert secret not in told
     with pytest.raises(ClientError, match="ClusterAuthorizationException|TopicAuthorizationException"):
         as_admin("TopicCommand", "--delete", "--topic", topic, login=["--command-config", how])
+
+
+def test_the_end_of_a_large_response_arrives_while_the_client_sends(secure):
+    """The socket is full when the last bytes are encrypted. The next request must not make the broker forget them."""
+    topic, records = secure.topic().encode(), 12
+    producer = confluent_kafka.Producer({"bootstrap.servers": f"127.0.0.1:{secure.kafka[0]}"})
+    for _ in range(records):
+        producer.produce(topic.decode(), bytes(500_000), partition=0)
+    assert producer.flush(SETTLE_SECONDS_MAX) == 0
+    # Fetch 4, for all of them.
+    request = struct.pack(f">hhihiiiibih{len(topic)}siiqi", 1, 4, 1, -1, -1, 0, 1, 1 << 25, 0, 1, len(topic), topic, 1, 0, 0, 1 << 25)
+    host, port = secure.tls.split(":")
+    context = ssl.create_default_context(cafile=secure.authority.pem)
+    context.check_hostname = False
+    with context.wrap_socket(socket.socket()) as connection:
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 16_384)
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        connection.settimeout(20)
+        connection.connect((host, int(port)))
+        # Whether the socket is full at the end depends on how the bytes fall, so there are several responses.
+        for number in range(12):
+            # The next request has bytes at its end that the broker ignores. It arrives one byte at a time.
+            following = bytearray(struct.pack(">i", len(request) + 2_000) + request + bytes(2_000))
+            if number == 0:
+                connection.sendall(following)
+            (left,) = struct.unpack(">i", connection.recv(4))
+            assert left > records * 500_000
+            while left:
+                received = connection.recv(min(left, 16_384))
+                assert received
+                left -= len(received)
+                if len(following) > 1:
+                    connection.sendall(following[:1])
+                    del following[0]
+                    time.sleep(0.0002)
+            connection.sendall(following)

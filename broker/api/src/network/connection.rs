@@ -296,7 +296,8 @@ impl Connection {
                 active_at = Instant::now();
                 continue;
             }
-            let drained = self.outbox.is_empty() || self.outbox.write(&mut write_side).await?;
+            // Also if the outbox is empty: the last bytes of an answer can still wait in the buffer of TLS.
+            let drained = self.outbox.write(&mut write_side).await?;
             self.clock.written(self.outbox.bytes());
             if matches!(self.turn, Turn::Over { .. }) {
                 tokio::task::yield_now().await;
