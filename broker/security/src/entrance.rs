@@ -6,6 +6,8 @@
 //! | has sent nothing | if its address has more than its share of such connections, or if there is no room; the oldest first |
 //! | has not completed its first request or its authentication | in the same cases, after all connections that have sent nothing |
 //! | has sent a request | only if there is no room at all, and only from the address that has the most connections, for one that has few |
+//!
+//! If one address has most connections, it gives way before the few new connections of the others do.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, Ipv6Addr};
@@ -134,10 +136,10 @@ impl Entrance {
         let own_first = state.new_of.get(&address).filter(|own| own.len() >= (new_max / SHARE).max(1));
         if let Some(place) = own_first.and_then(|own| own.first().copied()) {
             self.send_away(&mut state, place);
-        } else if state.new.len() >= new_max {
-            self.make_room(&mut state, address);
+        } else if let Some(place) = state.new.keys().next().copied().filter(|_| state.new.len() >= new_max) {
+            self.send_away(&mut state, place);
         }
-        if state.open >= room && !self.make_room(&mut state, address) {
+        if state.open >= room && !self.make_room(&mut state, address, new_max) {
             drop(state);
             self.refused.add(1);
             static REFUSED: LogLimit = LogLimit::of_events();
@@ -156,18 +158,25 @@ impl Entrance {
     }
 
     /// Sends somebody away for another; `false`: nobody has to go.
-    fn make_room(&self, state: &mut State, address: IpAddr) -> bool {
-        if let Some(place) = state.new.first_key_value().map(|(place, _)| *place) {
+    fn make_room(&self, state: &mut State, address: IpAddr, new_max: usize) -> bool {
+        let heaviest =
+            state.settled.iter().max_by_key(|(_, of)| of.len()).map(|(address, of)| (*address, of.len()));
+        let has_few = |address: &IpAddr| {
+            let own = state.settled.get(address).map_or(0, BTreeMap::len);
+            heaviest.is_some_and(|(_, count)| count >= MANY * (own + 1))
+        };
+        // A few logins from addresses with few connections are left alone. Otherwise one address could take all the room, and then
+        // break every login of the others by trying to connect once more.
+        let busiest = state.new_of.values().max_by_key(|own| own.len()).filter(|own| own.len() > MANY);
+        let are_few = state.new.len() * MANY < new_max;
+        let unprotected = || state.new.iter().find(|(_, new)| !(are_few && has_few(&new.address)));
+        let new = busiest.and_then(BTreeSet::first).or_else(|| unprotected().map(|(place, _)| place));
+        if let Some(place) = new.copied() {
             self.send_away(state, place);
             return true;
         }
         // Who has many connections gives way to those who have few, and to nobody else.
-        let own = state.settled.get(&address).map_or(0, BTreeMap::len);
-        let heaviest =
-            state.settled.iter().max_by_key(|(_, of)| of.len()).map(|(address, of)| (*address, of.len()));
-        let Some((heaviest, _)) = heaviest.filter(|(_, count)| *count >= MANY * (own + 1)) else {
-            return false;
-        };
+        let Some((heaviest, _)) = heaviest.filter(|_| has_few(&address)) else { return false };
         let oldest = state.settled.get_mut(&heaviest).and_then(BTreeMap::pop_first);
         if let Some((_, leave)) = &oldest {
             leave.cancel();
@@ -336,6 +345,21 @@ mod tests {
         drop((held, node, other));
         assert_eq!(entrance.counts().open, 0);
         assert!(entrance.state.lock().settled.is_empty());
+    }
+
+    #[test]
+    fn an_address_that_has_taken_all_the_room_cannot_break_the_logins_of_others() {
+        let entrance = Entrance::new(1_000);
+        let enter = |number| entrance.enter(address(number), Port::Clients, CancellationToken::new());
+        let _held: Vec<Guest> = (0..900).map(|_| settled(&entrance, 1)).collect();
+        let mut login = enter(2).unwrap();
+        assert!(enter(1).is_none());
+        login.speaks();
+        assert!(enter(1).is_none());
+        // Nor from a second address, whether its connections ask something or not.
+        let _asking: Vec<Guest> = (0..50).map(|_| settled(&entrance, 3)).collect();
+        let _silent: Vec<Guest> = (0..500).filter_map(|_| enter(4)).collect();
+        assert!(!login.leave().is_cancelled());
     }
 
     #[test]

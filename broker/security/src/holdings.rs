@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 /// A client holds very much if it has more than this part of the limit.
-const LARGE_SHARE: usize = 16;
+pub(super) const LARGE_SHARE: usize = 16;
 
 /// What all clients hold for one purpose.
 #[derive(Debug, Default)]
@@ -66,6 +66,10 @@ impl Holdings {
             close.cancel();
         }
         (Holding { holdings: self, client: Arc::clone(client), number }, closed)
+    }
+
+    pub(super) fn bytes_of(&self, client: &str) -> usize {
+        self.0.lock().by_client.get(client).map_or(0, |account| account.bytes)
     }
 
     pub(super) fn bytes(&self) -> usize {

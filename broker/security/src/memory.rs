@@ -35,6 +35,8 @@ pub struct Memory {
     pub(super) ledger: Mutex<Ledger>,
     /// Read buffers that are too small for a [`Charge`]. They can use as much again as `max`.
     pub(super) buffers: Holdings,
+    /// Whose the larger read buffers are. They have a [`Charge`] too.
+    pub(super) large_buffers: Holdings,
     /// Requests that wait for their answers. They can use half as much, because they take more when they are decoded.
     pub(super) waiting: Holdings,
     stalled_ms_max: AtomicU64,
@@ -50,6 +52,7 @@ impl Default for Memory {
             request_bytes: AtomicUsize::new(0),
             ledger: Mutex::default(),
             buffers: Holdings::default(),
+            large_buffers: Holdings::default(),
             waiting: Holdings::default(),
             stalled_ms_max: AtomicU64::new(STALLED_MS_MAX),
             stalled: Counter::default(),

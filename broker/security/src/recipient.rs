@@ -12,7 +12,7 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 use super::entrance::network;
-use super::holdings::{Holding, Holdings};
+use super::holdings::{Holding, Holdings, LARGE_SHARE};
 use super::memory::{COUNTED_BYTES_MIN, Charge};
 use super::{Memory, Principal};
 
@@ -65,6 +65,17 @@ impl Recipient {
     /// Counts the buffer into which a request arrives.
     pub fn hold_buffer(&self, bytes: usize) -> Holding {
         self.hold(&self.memory.buffers, bytes, self.memory.max())
+    }
+
+    /// Notes that a buffer with a [`crate::memory::Charge`] is this client's. Clients with little can exceed the limit, but only by as
+    /// much again.
+    pub fn hold_large_buffer(&self, bytes: usize) -> Holding {
+        self.hold(&self.memory.large_buffers, bytes, self.memory.max().saturating_mul(2))
+    }
+
+    /// Whether its large requests take so little that they need not wait while others have used up the memory.
+    pub fn has_little(&self) -> bool {
+        self.memory.large_buffers.bytes_of(&self.client) <= self.memory.max() / LARGE_SHARE
     }
 
     /// Counts bytes that stay in memory until an answer is there. A client can make that take weeks, on thousands of connections.

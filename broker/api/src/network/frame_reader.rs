@@ -62,7 +62,7 @@ pub(crate) struct FrameReader {
     charge: Option<Charge>,
     /// `None`: the client has not signed in, so its trusted size is less than [`BUFFER_BYTES_FREE`].
     recipient: Option<Arc<Recipient>>,
-    /// Of a buffer between [`BUFFER_BYTES_FREE`] and that size.
+    /// Of a buffer that is larger than [`BUFFER_BYTES_FREE`].
     holding: Option<Holding>,
     /// Since when there is no memory for the rest of a frame.
     waits_since: Option<Instant>,
@@ -147,14 +147,19 @@ impl FrameReader {
         (self.charge, self.holding) = (None, None);
         if self.buffer_bytes > 2 * self.trusted_bytes {
             self.charge = self.memory.charge(self.buffer_bytes);
+            self.holding =
+                self.recipient.as_ref().map(|recipient| recipient.hold_large_buffer(self.buffer_bytes));
         } else if self.buffer_bytes > BUFFER_BYTES_FREE {
             self.holding = self.recipient.as_ref().map(|recipient| recipient.hold_buffer(self.buffer_bytes));
         }
     }
 
     /// A frame beyond what every connection may hold grows only while there is memory; who waits for too long gives back what it has.
+    /// A client that has little goes on, or one user could block the large requests of all others by not completing its own.
     async fn await_memory(&mut self) -> Result<(), FrameError> {
-        while self.memory.is_full_of_requests() {
+        while self.memory.is_full_of_requests()
+            && !self.recipient.as_ref().is_some_and(|client| client.has_little())
+        {
             if self.waits_since.get_or_insert_with(Instant::now).elapsed() >= MEMORY_WAIT_MAX {
                 return Err(FrameError::NoMemory(self.buffer.len()));
             }
@@ -251,6 +256,24 @@ mod tests {
                 return Ok(out);
             }
         }
+    }
+
+    #[tokio::test]
+    async fn a_client_that_has_used_up_the_memory_waits_alone() {
+        let memory: &'static Memory = Box::leak(Box::default());
+        let reader = |user: &str, buffer_bytes| {
+            let (user, close) =
+                (ottla_security::Principal::user(user), tokio_util::sync::CancellationToken::new());
+            let recipient = Recipient::new(memory, &user, [127, 0, 0, 1].into(), close);
+            let mut reader =
+                FrameReader { buffer_bytes, ..FrameReader::new(1 << 30, memory, Arc::new(recipient)) };
+            reader.count_buffer();
+            reader
+        };
+        let _incomplete = reader("eve", 256 << 20);
+        let goes_on =
+            |user| futures_util::FutureExt::now_or_never(reader(user, 4 << 20).await_memory()).is_some();
+        assert!(goes_on("bob") && !goes_on("eve"));
     }
 
     #[tokio::test]
