@@ -18,6 +18,9 @@ pub enum ApplyError {
     /// A record of a kind that this software does not know.
     #[error("entry {0} contains a record that this version does not recognize; a newer version wrote it")]
     Unknown(LogIndex),
+    /// The same, for a record that names the first version that knows it.
+    #[error("entry {0} contains a record that needs Ottla {1} or later")]
+    Later(LogIndex, String),
     /// An id that is not 16 bytes.
     #[error("entry {0}: an id has {1} bytes instead of 16")]
     Id(LogIndex, usize),
@@ -37,7 +40,7 @@ impl ApplyError {
     pub(crate) fn is_contradiction(&self) -> bool {
         match self {
             Self::Id(..) | Self::Missing(..) | Self::Invariant(..) => true,
-            Self::Unknown(_) | Self::Order(..) => false,
+            Self::Unknown(_) | Self::Later(..) | Self::Order(..) => false,
         }
     }
 }
@@ -78,6 +81,7 @@ impl MetadataImage {
         delta: &mut MetadataDelta,
     ) -> Result<(), ApplyError> {
         match record {
+            Record::Later(record) => return Err(ApplyError::Later(index, record.since_version.clone())),
             Record::Cluster(record) => {
                 self.cluster_id = Arc::from(record.cluster_id.as_str());
                 delta.cluster = true;

@@ -184,4 +184,13 @@ mod tests {
         let refusal = MetadataImage::default().apply_committed(LogIndex(1), &unknown);
         assert_eq!(refusal.map(drop), Err(ApplyError::Unknown(LogIndex(1))));
     }
+
+    #[test]
+    fn a_record_of_a_later_version_is_refused_with_that_version() {
+        // Field 21, with the version and a field 2 that nobody knows yet.
+        let later: MetadataRecord =
+            prost::Message::decode(&b"\xaa\x01\x09\x0a\x050.2.0\x12\x00"[..]).unwrap();
+        let refusal = MetadataImage::default().apply_committed(LogIndex(1), &[later]).map(drop).unwrap_err();
+        assert_eq!(refusal.to_string(), "entry 1 contains a record that needs Ottla 0.2.0 or later");
+    }
 }
