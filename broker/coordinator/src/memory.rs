@@ -81,6 +81,14 @@ pub(crate) fn of_committing(count: usize, bytes: usize) -> usize {
 pub(crate) struct Reserved(pub(crate) usize);
 
 impl Reserved {
+    /// How long a group whose target has so many partitions waits for its next assignment, whatever its settings say. The other groups of
+    /// the coordinator wait while it is computed, so a large group must not get one for each member that joins.
+    pub(crate) fn pause_ms(self) -> i64 {
+        const SMALL_MAX: usize = 10_000;
+        const PER_MS: usize = 50;
+        i64::try_from(self.0.saturating_sub(SMALL_MAX) / PER_MS).unwrap_or(i64::MAX)
+    }
+
     /// Bytes for those that no member has. `owned`: how many the members have.
     pub(crate) fn unused_bytes(self, owned: usize) -> usize {
         self.0.saturating_sub(owned) * ASSIGNED_BYTES

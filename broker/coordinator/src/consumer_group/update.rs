@@ -368,7 +368,9 @@ impl<'a> Draft<'a> {
 pub(crate) fn interval_is_over(group: &ConsumerGroup, context: &Context<'_>) -> bool {
     let since_ms = context.wall_ms.saturating_sub(group.target_timestamp_ms);
     // A clock that went back must not stop assignments.
-    group.target_epoch == 0 || since_ms < 0 || since_ms >= context.assignment_interval_ms()
+    group.target_epoch == 0
+        || since_ms < 0
+        || (since_ms >= context.assignment_interval_ms() && since_ms >= group.targeted().pause_ms())
 }
 
 /// The assignor with most votes; of equal ones the first that the node lists; without votes the node's first.

@@ -288,7 +288,9 @@ fn targeted(group: &ShareGroup) -> Partitions {
 fn interval_is_over(group: &ShareGroup, context: &ShareContext<'_>) -> bool {
     let since_ms = context.wall_ms.saturating_sub(group.target_timestamp_ms);
     // A clock that went back must not stop assignments.
-    group.target_epoch == 0 || since_ms < 0 || since_ms >= context.assignment_interval_ms()
+    group.target_epoch == 0
+        || since_ms < 0
+        || (since_ms >= context.assignment_interval_ms() && since_ms >= group.targeted().pause_ms())
 }
 
 /// The records of a target for the group's epoch.

@@ -48,6 +48,18 @@ fn changes_within_the_interval_are_taken_together() {
 }
 
 #[test]
+fn a_huge_group_waits_between_assignments_even_without_an_interval() {
+    let mut h = harness(&all_topics(10_000));
+    let (mut one, mut other) = (Worker::new("a", "p"), Worker::new("b", "q"));
+    one.join(&mut h);
+    assert_eq!(one.active_count(), 20_000);
+    assert_eq!(codes(&other.join(&mut h)), [StatusCode::AssignmentDelayed]);
+    h.pass(200);
+    settle(&mut h, &mut [&mut one, &mut other]);
+    assert_eq!((one.active_count(), other.active_count()), (10_000, 10_000));
+}
+
+#[test]
 fn a_group_goes_by_its_own_settings() {
     let mut h = harness(&all_topics(2));
     let of = StreamsOverrides {
