@@ -255,7 +255,8 @@ fn two_members_share_a_partition_and_what_one_leaves_goes_to_the_other() {
     // Locks run out; a session that has gone wrong is told so.
     let again = eventually(PATIENCE, "locks run out", || {
         let acquired = b.acquire()?;
-        Ok(acquired.iter().find(|part| part.0 == 7).copied())
+        // If the locks of 4 to 6 have run out too, they are in the same range.
+        Ok(acquired.iter().find(|part| (part.0..=part.1).contains(&7)).copied())
     })
     .unwrap();
     assert_eq!(again.2, 2);
