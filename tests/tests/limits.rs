@@ -13,8 +13,10 @@ use bytes::Bytes;
 use ottla_proto::admin::{DescribeTopicsReply, DescribeTopicsRequest};
 use ottla_tests::{Cluster, Connection, Items, Multiplied, RequestSchema, call_once, request_schemas};
 use ottla_wire::compression::Codec;
+use ottla_wire::encode::Records;
 use ottla_wire::error_code::ErrorCode;
-use ottla_wire::messages::{MetadataRequest, metadata_request};
+use ottla_wire::messages::produce_request::{PartitionData, TopicData};
+use ottla_wire::messages::{MetadataRequest, ProduceRequest, metadata_request};
 use ottla_wire::records::{BatchBuilder, BatchOptions};
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
@@ -364,6 +366,33 @@ fn batches_that_grow_large_delay_only_their_client() {
         median < Duration::from_millis(150),
         "half of the others wait for {median:?} or longer: {waits:?}"
     );
+}
+
+/// A topic's codec can turn a few hundred bytes into megabytes, and a request can have a batch for each of many partitions.
+#[test]
+fn one_request_cannot_write_far_more_than_its_quota() {
+    let cluster = Cluster::start(1, &[]).unwrap();
+    cluster
+        .create_topic("plain", 40, 1, &["compression.type=uncompressed", "max.message.bytes=16000000"])
+        .unwrap();
+    cluster
+        .ottla(&["quota", "set", "--user", "ANONYMOUS", "producer_byte_rate=1048576"])
+        .unwrap()
+        .ok()
+        .unwrap();
+    let mut builder = BatchBuilder::new(BatchOptions { codec: Codec::Zstd, ..BatchOptions::default() });
+    builder.add(1, None, Some(&vec![0; 8_000_000]), &[]).unwrap();
+    let batch = builder.finish().unwrap();
+    let data = |index| PartitionData { index, records: Some(Records::Bytes(batch.clone())) };
+    let topic =
+        TopicData { name: "plain".into(), partition_data: (0..40).map(data).collect(), ..Default::default() };
+    let request =
+        ProduceRequest { acks: 1, timeout_ms: 30_000, topic_data: vec![topic], transactional_id: None };
+    let response = call_once(&cluster.nodes[0].kafka(), Duration::from_secs(120), 9, &request).unwrap();
+    let answers = &response.responses[0].partition_responses;
+    let count = |error: ErrorCode| answers.iter().filter(|answer| answer.error_code == error.code()).count();
+    let (written, refused) = (count(ErrorCode::None), count(ErrorCode::NotEnoughReplicas));
+    assert!((1..20).contains(&written) && written + refused == 40, "{written} written, {refused} refused");
 }
 
 /// The limits for clients are tested one by one in `ottla-admin`. This shows that a stranger's connections are subject to them.

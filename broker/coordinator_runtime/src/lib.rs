@@ -8,7 +8,6 @@
 //! | [`share`] | share groups: records that members acquire and acknowledge, and the state of their partitions |
 //! | [`schemas`] | the schema registry on `_schemas`, of which every broker has a copy |
 //! | [`shard`] | runs the state machine of one partition: its appends, replies and timers; the same for all coordinators |
-//! | `lock` | the lock of a shard, which does not hold up other tasks |
 //! | [`shards`] | follows which partitions this broker leads |
 //! | [`log`] | reads and writes the partition of a coordinator |
 //! | [`term`] | one leadership of a coordinator: when it can answer, and who waits |
@@ -22,7 +21,6 @@
 pub mod caller;
 pub mod client_memory;
 pub mod groups;
-mod lock;
 pub mod log;
 pub mod memory;
 pub mod peers;

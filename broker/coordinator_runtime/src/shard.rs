@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use ottla_coordinator::group::{Append, CoordinatorRecord, Now, RequestToken, Ticket};
 use ottla_link::Clock;
+use ottla_link::Lock;
 use ottla_link::log_limit::LogLimit;
 use ottla_partitions::{AckState, AppendedRecords, Partition, Waiter};
 use ottla_wire::error_code::ErrorCode;
@@ -21,7 +22,6 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use crate::lock::Lock;
 use crate::log::{Machine, append_refusal, encode, fate, load_machine, wait_for};
 use crate::term::Term;
 

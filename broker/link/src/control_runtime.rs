@@ -10,12 +10,19 @@ use tokio::task::JoinHandle;
 
 /// One for Raft, and one for everything that answers while Raft applies an entry.
 const THREADS: usize = 2;
+/// An append takes 10 µs, or ten times as long if the log has been idle.
+const FEW_PARTITIONS_MAX: usize = 200;
 
 /// Does work that can take long without holding up a worker of the runtime: the worker's other tasks go on elsewhere.
 pub fn aside<T>(work: impl FnOnce() -> T) -> T {
     let has_others =
         Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);
     if has_others { tokio::task::block_in_place(work) } else { work() }
+}
+
+/// As [`aside`], for a loop that writes to so many partitions. A few take less time than it takes to change threads.
+pub fn aside_if_many<T>(partitions: usize, work: impl FnOnce() -> T) -> T {
+    if partitions > FEW_PARTITIONS_MAX { aside(work) } else { work() }
 }
 
 /// Starts the threads. They end with the returned runtime; the nodes of a process share them.

@@ -13,6 +13,7 @@
 //! | `status`, `measures` | whether the node is ready, and what is counted for its metrics |
 //! | `throttle` | limits bytes per second |
 //! | [`control_runtime`] | threads for what must never wait: Raft, the session, health checks |
+//! | `lock` | a lock that does not hold up other tasks |
 //! | [`log_limit`] | limits log lines that clients could cause again and again |
 //!
 //! Every other part of a broker can use this crate. It knows none of them.
@@ -24,6 +25,7 @@ mod directory_states;
 mod follower;
 mod grant;
 mod image;
+mod lock;
 pub mod log_limit;
 mod measures;
 pub mod producer_ids;
@@ -39,6 +41,7 @@ pub use directory_states::DirectoryStates;
 pub use follower::follow_metadata;
 pub use grant::{Clock, Grant};
 pub use image::ImageHandle;
+pub use lock::Lock;
 pub use measures::{Counter, Times};
 pub use question::{Decided, Question, SubmitError};
 pub use session::{SessionEnd, SessionOptions, SessionSignals, run_session};

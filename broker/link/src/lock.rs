@@ -1,25 +1,34 @@
-//! A lock whose holder can compute for long, such as a coordinator that assigns 100,000 tasks.
+//! A lock whose holder can take long, such as a coordinator that assigns 100,000 tasks, or a partition that waits for its disk.
 //!
-//! With a plain lock, each request that waits for it would occupy one work thread. So a few requests for one group could stop all
+//! With a plain lock, each request that waits for it would occupy one work thread. So a few requests for one group or partition could stop all
 //! producers and consumers of the broker.
 
 use std::time::Duration;
 
-use ottla_link::control_runtime::aside;
 use parking_lot::{Mutex, MutexGuard};
+
+use crate::control_runtime::aside;
 
 /// How long a work thread waits before it passes its other tasks to another thread. Usual steps take microseconds.
 const PATIENCE: Duration = Duration::from_millis(10);
 
 /// See the module.
-pub(crate) struct Lock<T>(Mutex<T>);
+#[derive(Debug)]
+pub struct Lock<T>(Mutex<T>);
 
 impl<T> Lock<T> {
-    pub(crate) fn new(value: T) -> Self {
+    /// Not locked.
+    pub fn new(value: T) -> Self {
         Self(Mutex::new(value))
     }
 
-    pub(crate) fn lock(&self) -> MutexGuard<'_, T> {
+    /// `None` if somebody holds it.
+    pub fn try_lock(&self) -> Option<MutexGuard<'_, T>> {
+        self.0.try_lock()
+    }
+
+    /// Waits for as long as it takes.
+    pub fn lock(&self) -> MutexGuard<'_, T> {
         self.0.try_lock_for(PATIENCE).unwrap_or_else(|| aside(|| self.0.lock()))
     }
 }

@@ -63,7 +63,7 @@ pub use compaction::{
 pub use config::LogConfig;
 pub use error::LogError;
 pub use flush::FlushTicket;
-pub use log::{AppendInfo, Log};
+pub use log::{AppendInfo, Log, Roll};
 pub use read::ReadSlice;
 pub use recovery::{LoadProgress, LoadReport, OpenOptions};
 pub use remembered::{Remembered, SharedLimit};

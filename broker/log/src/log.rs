@@ -50,6 +50,17 @@ pub struct AppendInfo {
     pub is_duplicate: bool,
 }
 
+/// Whether an append begins a new segment, which waits for the disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Roll {
+    /// The records go into the active segment.
+    No,
+    /// `segment.ms` or `segment.index.bytes` asks for it, but the active segment is still small.
+    Early,
+    /// The active segment is full, or old and not small.
+    Needed,
+}
+
 /// The log of one partition. Only one writer at a time; the owner makes sure of that.
 #[derive(Debug)]
 pub struct Log {
@@ -61,6 +72,7 @@ pub struct Log {
     pub(crate) segments: Vec<Segment>,
     /// Their number at the last append or rest.
     counted_segments: Remembered,
+    is_early_roll_put_off: bool,
     /// How many of the segments are in the list of segments, beginning with the first.
     pub(crate) listed: usize,
     /// The list was removed, and after a crash it could be there again.
@@ -144,6 +156,7 @@ impl Log {
             config,
             segments,
             counted_segments: Remembered::new(&SEGMENTS),
+            is_early_roll_put_off: false,
             listed: 0,
             may_list_return: false,
             epochs,
@@ -396,7 +409,9 @@ impl Log {
         self.counted_segments.set(self.segments.len());
         self.segments.last_mut().map_or(Ok(()), Segment::activate)?;
         let record_ms = headers.iter().map(|(header, _)| header.max_timestamp).max().unwrap_or(now_ms);
-        if !self.fits(bytes.len(), last.last_offset(), record_ms) {
+        let is_put_off = std::mem::take(&mut self.is_early_roll_put_off);
+        let roll = self.roll_before(bytes.len(), last.last_offset(), record_ms);
+        if roll == Roll::Needed || (roll == Roll::Early && !is_put_off) {
             // Use the end of the log, even if the first record has a higher offset because compaction removed those
             // before it. A segment ends where the next one begins, and recovery uses that to notice missing data.
             // The exception is a gap that is too large for one segment.
@@ -423,21 +438,25 @@ impl Log {
         })
     }
 
-    /// Whether records go into the active segment.
-    fn fits(&self, bytes: usize, last_offset: i64, record_ms: i64) -> bool {
-        self.segments.last().is_some_and(|active| {
-            let must_grow =
-                || active.size() < SMALL_SEGMENT_BYTES && self.counted_segments.exceeded_share().is_some();
-            active.has_room(bytes, last_offset, &self.config)
-                && (!active.is_due(record_ms, &self.config, self.jitter_ms) || must_grow())
-        })
+    fn roll_before(&self, bytes: usize, last_offset: i64, record_ms: i64) -> Roll {
+        match self.segments.last().filter(|active| active.has_room(bytes, last_offset, &self.config)) {
+            None => Roll::Needed,
+            Some(active) if !active.is_due(record_ms, &self.config, self.jitter_ms) => Roll::No,
+            Some(active) if active.size() >= SMALL_SEGMENT_BYTES => Roll::Needed,
+            Some(_) if self.counted_segments.exceeded_share().is_some() => Roll::No,
+            Some(_) => Roll::Early,
+        }
     }
 
-    /// Whether these batches would begin a new segment, which waits for the disk. It misses rare cases, such as a gap in the offsets
-    /// that is too large for one segment.
-    pub fn would_roll(&self, records: &[u8]) -> bool {
+    /// Whether these batches would begin a new segment. It misses rare cases, such as a gap in the offsets that is too large for one.
+    pub fn roll_for(&self, records: &[u8]) -> Roll {
         let times = BatchSlices::new(records).map_while(Result::ok).map(|(header, _)| header.max_timestamp);
-        times.max().is_some_and(|record_ms| !self.fits(records.len(), self.end_offset, record_ms))
+        times.max().map_or(Roll::No, |record_ms| self.roll_before(records.len(), self.end_offset, record_ms))
+    }
+
+    /// Says whether the next append leaves out a [`Roll::Early`].
+    pub fn put_off_early_roll(&mut self, is_put_off: bool) {
+        self.is_early_roll_put_off = is_put_off;
     }
 
     /// Adds written batches to the indexes, epochs and producer state.

@@ -157,6 +157,11 @@ impl Partition {
         self.loaded_rules().schema_validation()
     }
 
+    /// Whether batches can grow on their way into the log, because the topic has a codec of its own.
+    pub fn recompresses(&self) -> bool {
+        self.loaded_rules().recompresses()
+    }
+
     /// Appends the records of a client's request. It can take seconds to check them.
     pub fn append_of_client(
         &self,
@@ -307,11 +312,11 @@ impl Partition {
             return Err(self.refuse_append(state, error, wakes));
         }
         let producer = Self::admit(state, records, mode.admission)?;
+        let rolls = self.decide_roll(state, records);
         let Some(log) = &mut state.log else {
             return Err(ProduceRefusal::from(ErrorCode::KafkaStorageError));
         };
         let bytes = records.len();
-        let rolls = log.would_roll(records);
         let mut append = || log.append_as_leader(records, leader_epoch, mode.now_ms);
         let appended = if rolls { aside(append) } else { append() };
         let info = match appended {

@@ -94,11 +94,12 @@ impl Partition {
 
     /// Whether [`Self::append_as_follower`] would change more than the page cache, and could wait for the disk.
     pub(crate) fn needs_disk_to_follow(&self, records: &[u8], leader_log_start: i64) -> bool {
-        let state = self.lock();
-        state.log.as_deref().is_some_and(|log| {
-            let moves_start = log_start(log, state.tier.as_deref()) < leader_log_start;
-            log.would_roll(records) || (moves_start && leader_log_start <= log.end_offset())
-        })
+        let mut state = self.lock();
+        self.decide_roll(&mut state, records)
+            || state.log.as_deref().is_some_and(|log| {
+                log_start(log, state.tier.as_deref()) < leader_log_start
+                    && leader_log_start <= log.end_offset()
+            })
     }
 
     /// Appends what the leader sent and adopts its high watermark and log start. Gives the next position.

@@ -15,6 +15,7 @@
 //! | [`waiter`] | how requests wait |
 //! | `refused` | one partition: batches that producers have to send again before the next ones |
 //! | [`rules`] | the settings of a topic in the form that partitions need |
+//! | `rolls` | limits how often logs close small segments |
 //! | `durability` | one partition with `flush.messages=1` |
 //! | `unmade` | replicas that are offline and may come back |
 //! | `unserved` | partitions that this broker leads but does not serve yet |
@@ -50,6 +51,7 @@ pub mod partition;
 pub mod read;
 mod refused;
 pub mod replication;
+mod rolls;
 pub mod rules;
 pub mod sessions;
 pub mod shared;

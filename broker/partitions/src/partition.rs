@@ -12,12 +12,12 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use arc_swap::ArcSwap;
 use ottla_coordinator::transaction::ended::WrittenEnds;
 use ottla_coordinator::transaction::verification::Verifications;
-use ottla_link::Clock;
+use ottla_link::{Clock, Lock};
 use ottla_log::{Log, LogError, Remembered};
 use ottla_metadata::image::PartitionImage;
 use ottla_proto::tier::Recovered;
 use ottla_replica::{Assignment, Effect, Effects, Input, PartitionMachine, Rivals};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::MutexGuard;
 use uuid::Uuid;
 
 use super::appends::{AckWait, is_lease_long_over};
@@ -89,6 +89,8 @@ pub struct State {
     pub(super) ends: WrittenEnds,
     /// Batches that idempotent producers have to send again.
     pub(super) refused: RefusedBatches,
+    /// When it last closed a small segment, or was opened; see `rolls.rs`.
+    pub(super) early_roll_ms: u64,
     /// The log's end when it was last looked at whether somebody appends; -1: not yet.
     pub(super) end_seen: i64,
 }
@@ -120,7 +122,7 @@ pub struct Partition {
     pub(super) flushed_ms: AtomicI64,
     /// What the store had of it when this cluster took the place of a lost one.
     pub(crate) recovered: Option<Recovered>,
-    state: Mutex<State>,
+    state: Lock<State>,
 }
 
 impl Partition {
@@ -166,6 +168,7 @@ impl Partition {
             counted_verifications: Remembered::new(&super::transactions::VERIFICATIONS),
             ends: WrittenEnds::default(),
             refused: RefusedBatches::default(),
+            early_roll_ms: shared.grant.clock().monotonic_ms(),
             end_seen: -1,
         };
         Self {
@@ -178,7 +181,7 @@ impl Partition {
             traffic: Arc::default(),
             flushed_ms: AtomicI64::new(i64::MIN),
             recovered,
-            state: Mutex::new(state),
+            state: Lock::new(state),
         }
     }
 

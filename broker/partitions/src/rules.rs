@@ -210,6 +210,11 @@ impl Rules {
         self.schemas
     }
 
+    /// Whether the topic has a codec of its own, so that the log can get many more bytes than a client has sent.
+    pub fn recompresses(&self) -> bool {
+        self.produce.compression != TargetCompression::Producer
+    }
+
     /// For the log.
     pub fn log_config(&self) -> Arc<LogConfig> {
         Arc::clone(&self.log)

@@ -19,6 +19,7 @@ use ottla_link::{Counter, Grant, Times};
 
 use super::checkpoints::{Checkpoints, StaleNames};
 use super::options::ReplicaOptions;
+use super::rolls::EarlyRolls;
 use super::throttles::Throttles;
 use super::unreachable::Unreachable;
 use super::unserved::{LoadReport, Loads};
@@ -348,6 +349,7 @@ pub struct ReplicaShared {
     pub unreachable: Unreachable,
     /// How fast partitions are moved.
     pub throttles: Throttles,
+    pub(crate) early_rolls: EarlyRolls,
     /// A log was cut: its recovery point is to be checkpointed, which may be too large now.
     pub log_was_cut: Notify,
     /// Replicas lie elsewhere than before: the controller is to be told.
@@ -375,6 +377,7 @@ impl ReplicaShared {
             interrupted: WorkQueue::default(),
             unreachable: Unreachable::default(),
             throttles: Throttles::default(),
+            early_rolls: EarlyRolls::default(),
             log_was_cut: Notify::new(),
             placement_changed: Notify::new(),
             counters: ReplicaCounters::default(),

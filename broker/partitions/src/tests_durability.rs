@@ -89,6 +89,22 @@ fn an_append_leaves_the_flush_that_is_due_to_the_group_commit() {
     }
 }
 
+#[test]
+fn a_client_cannot_have_a_new_segment_for_each_batch() {
+    let directory = tempfile::tempdir().unwrap();
+    let manager = start(directory.path(), &[("log.roll.ms", "1")]);
+    let partition = led(&manager, &[1], 1, 5);
+    let rolls = |timestamp| {
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.add(timestamp, None, Some(b"value"), &[]).unwrap();
+        let appended = partition.append_as_leader(builder.finish().unwrap(), 1, Clock::wall_ms()).unwrap();
+        directory.path().join(format!("{TOPIC}-0/{:020}.log", appended.base_offset)).exists()
+    };
+    assert!(rolls(0) && rolls(10));
+    manager.shared().early_rolls.use_up();
+    assert!(!rolls(20) && !rolls(30));
+}
+
 /// What recovery has read may not be on disk: it is synced without an append, or nobody ever reads it again.
 #[test]
 fn what_a_crash_left_unsynced_is_synced_and_counts() {

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use ottla_coordinator_runtime::caller::Account;
 use ottla_coordinator_runtime::log::fate;
 use ottla_coordinator_runtime::schemas::Patience;
 use ottla_link::control_runtime::aside;
@@ -40,7 +41,7 @@ use super::authorization::{Access, Operation};
 use super::produce_transactional::{Questions, Verified, has_transactional};
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
-use crate::quotas::QuotaKind;
+use crate::quotas::{QuotaKind, WriteCharge};
 
 /// From this version on, requests identify topics by id.
 const BY_ID_FROM: i16 = 13;
@@ -58,6 +59,8 @@ const ENTRY_HELD_BYTES: usize = 16;
 /// Why a client has to send large batches again.
 const TOO_MUCH_WAITS: &str = "too many large batches from this client are waiting to be checked";
 const OVER_QUOTA: &str = "the client is far above its producer_byte_rate quota";
+const GROWN_TOO_MUCH: &str =
+    "the client's batches have grown too much with the topic's compression.type; it has to wait";
 const NO_REGISTRY: &str = "cannot check the schema ids: the schema registry is not available";
 
 /// A partition that has not acknowledged its records yet.
@@ -173,14 +176,19 @@ fn append(
         acks,
         verified,
         written_bytes: 0,
+        growth: None,
         checked_bytes: 0,
         error_text_bytes_left: ERROR_TEXT_BYTES_MAX,
         open: Vec::new(),
         large: Vec::new(),
         failed: false,
     };
-    let responses =
-        request.topic_data.into_iter().enumerate().map(|(index, topic)| append.topic(index, topic)).collect();
+    let responses = request
+        .topic_data
+        .into_iter()
+        .enumerate()
+        .map(|(index, topic)| append.topic(&call, index, topic))
+        .collect();
     let mut response = ProduceResponse { responses, throttle_time_ms, ..Default::default() };
     let error_text_bytes = ERROR_TEXT_BYTES_MAX - append.error_text_bytes_left;
     if append.large.is_empty() {
@@ -205,8 +213,10 @@ fn append(
 
 /// Answers a request whose records are all appended or refused.
 fn finish(call: Call, append: Append, mut response: ProduceResponse, timeout: Duration) -> Answer {
-    let Append { context, acks, written_bytes, open, failed, .. } = append;
-    let throttle_time_ms = response.throttle_time_ms.max(count_expansion(&context, &call, written_bytes));
+    let Append { context, acks, written_bytes, growth, open, failed, .. } = append;
+    let pause_ms =
+        count_expansion(&context, &call, written_bytes).max(growth.map_or(0, |growth| growth.pause_ms()));
+    let throttle_time_ms = response.throttle_time_ms.max(pause_ms);
     response.throttle_time_ms = throttle_time_ms;
     acknowledge(context, call, response, (acks, timeout), open, failed).muted(throttle_time_ms)
 }
@@ -318,6 +328,8 @@ struct Append {
     acks: i16,
     verified: Verified,
     written_bytes: usize,
+    /// From the first topic on that has a codec of its own. One small request could otherwise write gigabytes.
+    growth: Option<WriteCharge>,
     /// See [`AppendedRecords::work_bytes`].
     checked_bytes: u64,
     open: Vec<Open>,
@@ -340,7 +352,7 @@ fn fit_texts(refusal: &mut ProduceRefusal, bytes_left: &mut usize) {
 }
 
 impl Append {
-    fn topic(&mut self, index: usize, topic: TopicData) -> TopicResponse {
+    fn topic(&mut self, call: &Call, index: usize, topic: TopicData) -> TopicResponse {
         let TopicData { topic_id, name, partition_data } = topic;
         let replicas = &self.context.replicas;
         let known = if self.version >= BY_ID_FROM {
@@ -358,7 +370,7 @@ impl Append {
                     known.as_ref().map_err(|code| *code).and_then(|topic| topic.partition(data.index));
                 let replica = replica.and_then(|replica| self.check_writable(replica));
                 match replica {
-                    Ok(replica) => self.partition((index, position), &replica, data.records),
+                    Ok(replica) => self.partition(call, (index, position), &replica, data.records),
                     Err(code) => {
                         let mut refused = self.refused(data.index, ProduceRefusal::from(code));
                         if let (ErrorCode::NotLeaderOrFollower, Ok(topic)) = (code, &known) {
@@ -385,6 +397,7 @@ impl Append {
     /// Appends the records of a partition. `place`: of the topic in the request, and of the partition in the topic.
     fn partition(
         &mut self,
+        call: &Call,
         place: (usize, usize),
         replica: &Arc<Partition>,
         records: Option<Records>,
@@ -395,6 +408,12 @@ impl Append {
         };
         if self.is_overdrawn {
             return self.refused(index, replica.refuse_for_now(&records, OVER_QUOTA));
+        }
+        if self.growth.is_none() && replica.recompresses() {
+            self.growth = Some(WriteCharge::of_batches(&self.context.quotas, call));
+        }
+        if let Some(refused) = self.refuse_growth(replica, &records) {
+            return refused;
         }
         if self.checked_bytes > CHECKED_QUICKLY_BYTES_MAX {
             return self.check_later(place, replica, records);
@@ -412,6 +431,13 @@ impl Append {
                 self.check_later(place, replica, records)
             }
         }
+    }
+
+    /// Has the client send records again that could grow, if it is far ahead of its rate already.
+    fn refuse_growth(&mut self, replica: &Partition, records: &[u8]) -> Option<PartitionResponse> {
+        let must_wait =
+            self.growth.as_ref().is_some_and(|growth| replica.recompresses() && growth.is_overdrawn());
+        must_wait.then(|| self.refused(replica.index(), replica.refuse_for_now(records, GROWN_TOO_MUCH)))
     }
 
     /// The response for the partition follows.
@@ -472,6 +498,9 @@ impl Append {
     fn small(&mut self, large: &Large, response: &mut ProduceResponse) {
         let Large { topic, partition, replica, records } = large;
         let place = (*topic, *partition);
+        if let Some(refused) = self.refuse_growth(replica, records) {
+            return put(response, place, refused);
+        }
         // If a request names a partition twice, its batches keep their order.
         let is_behind = !self.large.is_empty();
         let appended = self.request(place).ok().filter(|_| !is_behind).map(|request| {
@@ -494,6 +523,9 @@ impl Append {
     fn large(&mut self, large: &Large, patience: Patience, response: &mut ProduceResponse) {
         let Large { topic, partition, replica, records } = large;
         let (place, length) = ((*topic, *partition), records.len());
+        if let Some(refused) = self.refuse_growth(replica, records) {
+            return put(response, place, refused);
+        }
         let answer = match self.request(place) {
             Ok(request) => {
                 let appended = append_slowly(&self.context, replica, records.clone(), &request, patience);
@@ -515,6 +547,9 @@ impl Append {
         match appended {
             Ok(appended) => {
                 self.written_bytes = self.written_bytes.saturating_add(appended.written_bytes);
+                if let Some(growth) = &self.growth {
+                    growth.count_against_rate(appended.written_bytes.saturating_sub(length));
+                }
                 self.checked_bytes = self.checked_bytes.saturating_add(appended.work_bytes);
                 let records = usize::try_from(appended.last_offset - appended.base_offset + 1).unwrap_or(0);
                 self.context.metrics.produced_bytes.inc_by(length as u64);

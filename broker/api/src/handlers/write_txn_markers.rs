@@ -7,6 +7,7 @@ use std::time::Duration;
 use ottla_coordinator::group::TopicPartition;
 use ottla_coordinator::transaction::TransactionVersion;
 use ottla_coordinator_runtime::transactions::markers::WrittenMarkers;
+use ottla_link::control_runtime::aside_if_many;
 use ottla_partitions::EndMarker;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::write_txn_markers_response::{Marker, Partition, Topic};
@@ -30,33 +31,29 @@ pub(super) fn handle(
     {
         return call.ready(&refused(&request, code));
     }
-    let begun: Vec<(i64, WrittenMarkers)> = request
-        .markers
-        .into_iter()
-        .map(|asked| {
-            let marker = EndMarker {
-                producer_id: asked.producer_id,
-                producer_epoch: asked.producer_epoch,
-                commit: asked.transaction_result,
-                coordinator_epoch: asked.coordinator_epoch,
-                raises_epoch: TransactionVersion(asked.transaction_version.into()).supports_epoch_bump(),
-                decided_ms: asked.decided_ms,
-            };
-            let topics = asked.topics.into_iter().map(|topic| (topic.name, topic.partition_indexes));
-            let partitions: Vec<TopicPartition> = partitions_together(topics)
-                .into_iter()
-                .flat_map(|(topic, partitions)| {
-                    let count = looked_at(&topic, partitions.len());
-                    let of_topic = move |partition| TopicPartition { topic: topic.clone(), partition };
-                    partitions.into_iter().take(count).map(of_topic)
-                })
-                .collect();
-            (
-                asked.producer_id,
-                WrittenMarkers::begin(&context.replicas, &context.groups, marker, &partitions),
-            )
-        })
-        .collect();
+    let topics = request.markers.iter().flat_map(|asked| &asked.topics);
+    let count = topics.map(|topic| topic.partition_indexes.len()).sum();
+    let each = request.markers.into_iter().map(|asked| {
+        let marker = EndMarker {
+            producer_id: asked.producer_id,
+            producer_epoch: asked.producer_epoch,
+            commit: asked.transaction_result,
+            coordinator_epoch: asked.coordinator_epoch,
+            raises_epoch: TransactionVersion(asked.transaction_version.into()).supports_epoch_bump(),
+            decided_ms: asked.decided_ms,
+        };
+        let topics = asked.topics.into_iter().map(|topic| (topic.name, topic.partition_indexes));
+        let partitions: Vec<TopicPartition> = partitions_together(topics)
+            .into_iter()
+            .flat_map(|(topic, partitions)| {
+                let count = looked_at(&topic, partitions.len());
+                let of_topic = move |partition| TopicPartition { topic: topic.clone(), partition };
+                partitions.into_iter().take(count).map(of_topic)
+            })
+            .collect();
+        (asked.producer_id, WrittenMarkers::begin(&context.replicas, &context.groups, marker, &partitions))
+    });
+    let begun: Vec<(i64, WrittenMarkers)> = aside_if_many(count, || each.collect());
     call.waiting(async move {
         let groups = &context.groups;
         let each = begun.into_iter().map(|(producer_id, begun)| async move {

@@ -1,4 +1,5 @@
-//! Limits what the coordinators write for a client.
+//! Limits what the broker writes for a client beyond what it has sent: the coordinators' records, and batches that grow because their topic
+//! has another codec.
 //!
 //! With a `producer_byte_rate`, what exceeds the size of the request counts for that quota, so the client's producers have less. Its
 //! requests to the coordinators wait only if these writes alone are above the rate: a busy producer must not hold up commits and heartbeats.
@@ -102,6 +103,28 @@ impl WriteCharge {
         Self { quotas, principal, client_id, owner, writers, limit, free_bytes: AtomicUsize::new(free_bytes) }
     }
 
+    /// For the batches of a Produce request that grow. Count them with [`Self::count_against_rate`].
+    pub fn of_batches(quotas: &Arc<Quotas>, call: &Call) -> Self {
+        Self::new(quotas, &call.principal, call.client_name(), &call.client_host, call.request_bytes)
+    }
+
+    /// Counts bytes that are written, but not for the `producer_byte_rate`. Returns how many of them were not free.
+    pub fn count_against_rate(&self, bytes: usize) -> usize {
+        let spend = |free: usize| Some(free.saturating_sub(bytes));
+        let free_bytes =
+            self.free_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, spend).unwrap_or(0);
+        let bytes = bytes.saturating_sub(free_bytes);
+        if bytes > 0 {
+            let (now_ms, windows) = (self.quotas.now_ms(), self.quotas.windows.client);
+            let is_idle = |rate: &Rate| now_ms.saturating_sub(rate.last_ms()) >= windows.memory_ms();
+            let mut written = self.quotas.written.lock();
+            let rate =
+                written.entry(self.writers.clone(), || Arc::clone(&self.principal.name), now_ms, is_idle);
+            rate.charge(bytes as f64, self.limit, now_ms, windows, DEBT_MAX);
+        }
+        bytes
+    }
+
     /// Has the answer tell the client to be quiet, if it is above its rate by then.
     pub fn apply(caller: &Caller, key: ApiKey, version: i16, answer: Answer) -> Answer {
         let Some(account) = caller.account().cloned() else { return answer };
@@ -133,14 +156,8 @@ impl Account for WriteCharge {
     }
 
     fn count(&self, bytes: usize) {
-        let spend = |free: usize| Some(free.saturating_sub(bytes));
-        let free_bytes =
-            self.free_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, spend).unwrap_or(0);
-        let bytes = bytes.saturating_sub(free_bytes);
-        if bytes == 0 {
-            return;
-        }
-        if matches!(self.writers, Writers::OfQuota(_)) {
+        let bytes = self.count_against_rate(bytes);
+        if bytes > 0 && matches!(self.writers, Writers::OfQuota(_)) {
             // Only a short debt: with a larger one, the client's records would be refused for as long as it commits.
             self.quotas.with_rate(
                 QuotaKind::Produce,
@@ -151,11 +168,6 @@ impl Account for WriteCharge {
                 },
             );
         }
-        let (now_ms, windows) = (self.quotas.now_ms(), self.quotas.windows.client);
-        let is_idle = |rate: &Rate| now_ms.saturating_sub(rate.last_ms()) >= windows.memory_ms();
-        let mut written = self.quotas.written.lock();
-        let rate = written.entry(self.writers.clone(), || Arc::clone(&self.principal.name), now_ms, is_idle);
-        rate.charge(bytes as f64, self.limit, now_ms, windows, DEBT_MAX);
     }
 
     fn pause_ms(&self) -> i32 {

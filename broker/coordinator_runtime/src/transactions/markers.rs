@@ -14,6 +14,7 @@ use std::time::Duration;
 use ottla_coordinator::group::TopicPartition;
 use ottla_coordinator::transaction::{MarkerOutcome, MarkerToken, SendMarkers, TransactionCoordinator};
 use ottla_link::Clock;
+use ottla_link::control_runtime::aside_if_many;
 use ottla_link::log_limit::LogLimit;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::internal_topics::CONSUMER_OFFSETS;
@@ -36,7 +37,7 @@ const WRITE_MARKERS_VERSION: i16 = 2;
 const MARKERS_PER_REQUEST_MAX: usize = 1_000;
 /// A request takes no further transaction once it has so many partitions. A broker refuses a request with too many items, however often
 /// it comes, and with it the markers of all other producers. And the next transaction waits for the whole request.
-const PARTITIONS_PER_REQUEST: usize = 5_000;
+const PARTITIONS_PER_REQUEST: usize = 1_000;
 /// Markers of one transaction that are written before the next lane has its turn.
 const PARTITIONS_PER_TURN: usize = 250;
 /// While an answer is awaited: how often it is looked at whether the broker is alive at all.
@@ -54,6 +55,11 @@ struct Lane {
 impl Lane {
     fn new(client: Option<IpAddr>, partitions: usize) -> Self {
         Self { client, size: partitions.max(1).ilog2() }
+    }
+
+    /// Large transactions have a connection of their own. A request is answered only when its slowest partition has the marker.
+    fn is_large(self) -> bool {
+        self.size >= PARTITIONS_PER_TURN.ilog2()
     }
 }
 
@@ -193,7 +199,7 @@ impl Delivery {
         self: Arc<Self>,
         mut jobs: mpsc::UnboundedReceiver<(Arc<Shard<TransactionCoordinator>>, Lane, SendMarkers)>,
     ) {
-        let mut destinations: HashMap<i32, mpsc::UnboundedSender<(Lane, Job)>> = HashMap::new();
+        let mut destinations: HashMap<(i32, bool), mpsc::UnboundedSender<(Lane, Job)>> = HashMap::new();
         while let Some((shard, lane, markers)) = jobs.recv().await {
             let image = self.replicas.image();
             let mut by_broker: HashMap<i32, Vec<TopicPartition>> = HashMap::new();
@@ -217,7 +223,8 @@ impl Delivery {
                 shard.markers_answered(markers.token, &outcomes);
             }
             for (broker, partitions) in by_broker {
-                let queue = destinations.entry(broker).or_insert_with(|| self.destination(broker));
+                let queue =
+                    destinations.entry((broker, lane.is_large())).or_insert_with(|| self.destination(broker));
                 for part in partitions.chunks(PARTITIONS_PER_TURN) {
                     let job = Job {
                         shard: Arc::clone(&shard),
@@ -238,7 +245,7 @@ impl Delivery {
         let mut written = 0;
         while let Some(job) = jobs.next().await {
             written += job.partitions.len();
-            self.write_here(job);
+            aside_if_many(job.partitions.len(), || self.write_here(job));
             // Appends do not wait, so nothing else would give up the thread.
             if written >= PARTITIONS_PER_TURN {
                 written = 0;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_link::control_runtime::aside;
+use ottla_link::control_runtime::{aside, aside_if_many};
 use ottla_link::log_limit::LogLimit;
 use ottla_replica::follower::EpochEnd;
 use ottla_wire::encode::Records;
@@ -448,12 +448,15 @@ impl Fetcher {
         }
         self.session.answered(response.session_id);
         let waiting_before = self.disk_work.len();
-        for topic in response.responses {
-            for answer in topic.partitions {
-                let id = PartitionId { topic_id: topic.topic_id, index: answer.partition_index };
-                self.answered_partition(id, answer);
+        let count = response.responses.iter().map(|topic| topic.partitions.len()).sum();
+        aside_if_many(count, || {
+            for topic in response.responses {
+                for answer in topic.partitions {
+                    let id = PartitionId { topic_id: topic.topic_id, index: answer.partition_index };
+                    self.answered_partition(id, answer);
+                }
             }
-        }
+        });
         if !self.behind_store.is_empty() {
             self.start_behind_store().await;
         }
