@@ -1,5 +1,5 @@
 //! What a follower has to do that waits for a disk: a sync, a new segment, a truncation. It runs beside the fetcher, so that only its own
-//! partition waits. One fetcher copies all partitions of a leader, whoever writes to them.
+//! partition waits. All partitions of a leader share one fetcher, even if they belong to different users.
 
 use std::collections::HashMap;
 use std::sync::Arc;
