@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use ottla_coordinator::group::{Append, CoordinatorRecord};
 use ottla_wire::error_code::ErrorCode;
+use ottla_wire::text::Text;
 
 use crate::client_memory::ShardMemory;
 
@@ -30,6 +31,12 @@ impl Owner {
     pub fn new(user: &Arc<str>, host: &str) -> Self {
         Self { user: Arc::clone(user), address: ShardMemory::address_of(Some(host)) }
     }
+
+    /// How it is named to another broker.
+    pub(crate) fn name(&self) -> Text {
+        let address = self.address.map(|address| address.to_string()).unwrap_or_default();
+        Text::from(format!("{}@{address}", self.user))
+    }
 }
 
 /// Measures what is written for a client. The quotas are in a crate above this one.
@@ -45,6 +52,12 @@ pub trait Account: Debug + Send + Sync {
 
     /// Whether it is so far above its rate that it cannot have waited.
     fn is_overdrawn(&self) -> bool;
+
+    /// The same client, for what it causes long after this request. It is small enough to keep one for each transactional id. `None`: this
+    /// account will do.
+    fn for_later(&self) -> Option<Caller> {
+        None
+    }
 }
 
 /// See the module. The default is a broker, which has no limits.
@@ -64,6 +77,11 @@ impl Caller {
 
     pub(crate) fn owner(&self) -> Option<Owner> {
         self.0.as_ref().map(|account| account.owner().clone())
+    }
+
+    /// See [`Account::for_later`].
+    pub(crate) fn for_later(&self) -> Self {
+        self.0.as_ref().and_then(|account| account.for_later()).unwrap_or_else(|| self.clone())
     }
 
     /// Refuses an overdrawn client, with an error after which clients try again. A pause alone does not stop one that opens new connections.

@@ -223,6 +223,13 @@ impl Partition {
         Ok(Some(producer_id))
     }
 
+    /// Whether the log has records of a transaction of this producer that has not ended.
+    pub fn has_open_transaction(&self, producer_id: i64) -> bool {
+        let state = self.lock();
+        let producer = state.log.as_ref().and_then(|log| log.producers().producer(producer_id));
+        producer.is_some_and(|producer| producer.transaction_start.is_some())
+    }
+
     /// Appends the marker that ends a transaction, as the leader. Then wait for it as for acks=all.
     pub fn append_marker(&self, marker: EndMarker, now_ms: i64) -> Result<AppendedRecords, RefusedMarker> {
         let leader_epoch = self.lock().machine.leader_epoch();

@@ -1,5 +1,7 @@
 //! WriteTxnMarkers 1-2: writes markers to the partitions that this broker leads, for a coordinator or for an administrator who
 //! aborts a hanging transaction.
+//!
+//! A tagged field that only Ottla knows tells the coordinator how many of the partitions had no records of the transaction.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,8 +59,9 @@ pub(super) fn handle(
     call.waiting(async move {
         let groups = &context.groups;
         let each = begun.into_iter().map(|(producer_id, begun)| async move {
+            let without_records = i32::try_from(begun.without_records()).unwrap_or(i32::MAX);
             let written = begun.finish(groups, timeout).await;
-            Marker { producer_id, topics: by_topic(written) }
+            Marker { producer_id, topics: by_topic(written), without_records }
         });
         let markers = futures_util::future::join_all(each).await;
         WriteTxnMarkersResponse { markers }
@@ -73,7 +76,7 @@ fn refused(request: &WriteTxnMarkersRequest, code: ErrorCode) -> WriteTxnMarkers
                 .iter()
                 .map(|partition| (TopicPartition { topic: topic.name.clone(), partition: *partition }, code))
         });
-        Marker { producer_id: asked.producer_id, topics: by_topic(each.collect()) }
+        Marker { producer_id: asked.producer_id, topics: by_topic(each.collect()), without_records: 0 }
     });
     WriteTxnMarkersResponse { markers: markers.collect() }
 }

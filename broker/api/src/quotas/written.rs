@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use ottla_coordinator_runtime::caller::{Account, Caller, Owner};
 use ottla_security::Principal;
@@ -37,7 +38,8 @@ pub(super) enum Writers {
 pub struct WriteCharge {
     quotas: Arc<Quotas>,
     principal: Arc<Principal>,
-    client_id: Text,
+    /// `None`: nothing counts for a `producer_byte_rate`.
+    client_id: Option<Text>,
     owner: Owner,
     writers: Writers,
     /// Bytes per second.
@@ -97,19 +99,43 @@ impl WriteCharge {
                 None => (Writers::Client(owner.clone()), RATE_WITHOUT_QUOTA, FREE_FACTOR * request_bytes),
             };
         // A copy, because a share-partition keeps this for longer than the request.
-        let client_id =
-            if matches!(writers, Writers::OfQuota(_)) { Text::from(client_id) } else { Text::default() };
+        let client_id = matches!(writers, Writers::OfQuota(_)).then(|| Text::from(client_id));
         let (quotas, principal) = (Arc::clone(quotas), Arc::clone(principal));
         Self { quotas, principal, client_id, owner, writers, limit, free_bytes: AtomicUsize::new(free_bytes) }
     }
 
-    /// For the batches of a Produce request that grow. Count them with [`Self::count_against_rate`].
+    /// For a Produce request whose batches can grow. Count them with [`Self::count_batch`].
     pub fn of_batches(quotas: &Arc<Quotas>, call: &Call) -> Self {
         Self::new(quotas, &call.principal, call.client_name(), &call.client_host, call.request_bytes)
     }
 
-    /// Counts bytes that are written, but not for the `producer_byte_rate`. Returns how many of them were not free.
-    pub fn count_against_rate(&self, bytes: usize) -> usize {
+    /// Counts a batch with its size in the log. Returns how long the `producer_byte_rate` has the client be quiet, in milliseconds.
+    pub fn count_batch(&self, bytes: usize) -> i32 {
+        self.charge(bytes, DEBT_MAX)
+    }
+
+    /// Waits until the client is no longer overdrawn.
+    pub async fn wait_for_room(&self) {
+        while let wait_ms @ 1.. = self.debt_ms(OVERDRAFT_MAX) {
+            tokio::time::sleep(Duration::from_millis(wait_ms.min(PAUSE_MS_MAX).unsigned_abs().into())).await;
+        }
+    }
+
+    /// Counts bytes that are written, also for the `producer_byte_rate`, whose debt they raise to `debt_max` at most. Returns the pause
+    /// that this quota asks for.
+    fn charge(&self, bytes: usize, debt_max: f64) -> i32 {
+        let bytes = self.count_against_rate(bytes);
+        let Some(client_id) = self.client_id.as_ref().filter(|_| bytes > 0) else { return 0 };
+        self.quotas.with_rate(
+            QuotaKind::Produce,
+            &self.principal,
+            client_id,
+            |rate, limit, now_ms, windows| rate.charge(bytes as f64, limit, now_ms, windows, debt_max),
+        )
+    }
+
+    /// Returns how many of the bytes were not free.
+    fn count_against_rate(&self, bytes: usize) -> usize {
         let spend = |free: usize| Some(free.saturating_sub(bytes));
         let free_bytes =
             self.free_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, spend).unwrap_or(0);
@@ -156,18 +182,8 @@ impl Account for WriteCharge {
     }
 
     fn count(&self, bytes: usize) {
-        let bytes = self.count_against_rate(bytes);
-        if bytes > 0 && matches!(self.writers, Writers::OfQuota(_)) {
-            // Only a short debt: with a larger one, the client's records would be refused for as long as it commits.
-            self.quotas.with_rate(
-                QuotaKind::Produce,
-                &self.principal,
-                &self.client_id,
-                |rate, limit, now_ms, windows| {
-                    rate.charge(bytes as f64, limit, now_ms, windows, SHORT_DEBT_MAX)
-                },
-            );
-        }
+        // Only a short debt: with a larger one, the client's records would be refused for as long as it commits.
+        self.charge(bytes, SHORT_DEBT_MAX);
     }
 
     fn pause_ms(&self) -> i32 {
@@ -176,6 +192,19 @@ impl Account for WriteCharge {
 
     fn is_overdrawn(&self) -> bool {
         self.debt_ms(OVERDRAFT_MAX) > 0
+    }
+
+    /// Without the client ID, which can be long. So it counts against the same rate, but takes nothing from the client's producers.
+    fn for_later(&self) -> Option<Caller> {
+        Some(Caller::new(Self {
+            quotas: Arc::clone(&self.quotas),
+            principal: Arc::clone(&self.principal),
+            client_id: None,
+            owner: self.owner.clone(),
+            writers: self.writers.clone(),
+            limit: self.limit,
+            free_bytes: AtomicUsize::new(0),
+        }))
     }
 }
 
@@ -198,6 +227,30 @@ mod tests {
         let (bob, eve) = (request(&quotas, "bob", 1), request(&quotas, "eve", 1));
         assert_eq!((bob.pause_ms(), bob.is_overdrawn()), (0, false));
         assert_eq!((eve.pause_ms(), eve.is_overdrawn()), (PAUSE_MS_MAX, true));
+    }
+
+    #[test]
+    fn what_a_client_causes_later_counts_against_its_rate_but_not_for_its_producers() {
+        let quotas = Quotas::new(QuotaWindows::default());
+        let mut limits = QuotaLimits::default();
+        limits.set(&[("user", None)], "producer_byte_rate", 10_000.0);
+        quotas.publish(limits);
+        let later = request(&quotas, "eve", 100).for_later().unwrap();
+        later.account().unwrap().count(100_000_000);
+        assert!(request(&quotas, "eve", 1).is_overdrawn() && !request(&quotas, "bob", 1).is_overdrawn());
+        assert_eq!(quotas.count_bytes(QuotaKind::Produce, &Principal::user("eve"), "c", 1), 0);
+    }
+
+    #[test]
+    fn what_batches_add_to_their_request_counts_in_full_for_the_producer_quota() {
+        let quotas = Quotas::new(QuotaWindows::default());
+        let mut limits = QuotaLimits::default();
+        limits.set(&[("user", None)], "producer_byte_rate", 10_000.0);
+        quotas.publish(limits);
+        let batches = request(&quotas, "u", 200_000);
+        assert_eq!(batches.count_batch(200_000), 0);
+        assert!(batches.count_batch(5_000_000) > 0);
+        assert!(quotas.count_produced(&Principal::user("u"), "c", 1, true).is_err());
     }
 
     #[test]

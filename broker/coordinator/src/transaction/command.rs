@@ -211,4 +211,6 @@ pub struct Effects {
     pub markers: Vec<SendMarkers>,
     /// What these transactional ids need in memory now, in bytes.
     pub memory: Vec<(Text, usize)>,
+    /// Whose states the appends contain, and the size of each in bytes.
+    pub written: Vec<(Text, usize)>,
 }

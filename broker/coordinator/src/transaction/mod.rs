@@ -310,6 +310,7 @@ impl TransactionCoordinator {
     fn write(&mut self, id: &Text, next: &TransactionMetadata, then: Then, effects: &mut Effects) -> bool {
         let Ok(record) = records::transaction(id, next, self.config.version) else { return false };
         effects.memory.push((id.clone(), state::bytes_of(id, next)));
+        effects.written.push((id.clone(), record.bytes()));
         self.append(vec![id.clone()], vec![record], then, effects);
         true
     }

@@ -1,6 +1,10 @@
 //! The coordinator of the transactional ids in one partition of `__transaction_state`. The [`MarkerSender`] sends its markers and
 //! reports the results.
+//!
+//! Much is written for a transactional id without a request of its client to this broker: other brokers add partitions, and transactions
+//! time out. That counts for the id's owner.
 
+use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +16,7 @@ use ottla_coordinator::transaction::{
 use ottla_link::Clock;
 use ottla_partitions::Partition;
 use ottla_wire::error_code::ErrorCode;
+use ottla_wire::text::Text;
 use tokio::sync::oneshot;
 
 use super::TransactionOptions;
@@ -20,23 +25,38 @@ use crate::caller::Caller;
 use crate::client_memory::{ClientMemory, ShardMemory};
 use crate::shard::{self, Beside, Coordinator, Regularly, Shard};
 
+/// Bytes of a state that do not count for the owner. They hold about 450 partitions, and each such write follows a request of the client.
+const STATE_FREE_BYTES: usize = 2_048;
+
 /// What transactions need besides their log.
 pub struct MarkersAndMemory {
     markers: Arc<MarkerSender>,
     /// For transactional ids.
     memory: ShardMemory,
+    /// By transactional id: the client that changed it last. The log does not say that, so a load forgets it.
+    owners: HashMap<Text, Caller>,
 }
 
 impl Beside<TransactionCoordinator> for MarkersAndMemory {
     fn carry_out(&mut self, shard: &Arc<Shard<TransactionCoordinator>>, effects: &mut Effects) {
         for markers in std::mem::take(&mut effects.markers) {
-            self.markers.send(shard, self.memory.client(&markers.transactional_id), markers);
+            let owner = self.owners.get(&markers.transactional_id).cloned().unwrap_or_default();
+            self.markers.send(shard, owner, markers);
+        }
+        for (id, bytes) in std::mem::take(&mut effects.written) {
+            if let Some(owner) = self.owners.get(&id) {
+                owner.count(bytes.saturating_sub(STATE_FREE_BYTES));
+            }
+        }
+        for (forgotten, _) in effects.memory.iter().filter(|(_, bytes)| *bytes == 0) {
+            self.owners.remove(forgotten);
         }
         self.memory.note(std::mem::take(&mut effects.memory), None);
     }
 
     fn clear(&mut self) {
         self.memory.clear();
+        self.owners.clear();
     }
 }
 
@@ -105,7 +125,11 @@ impl Shard<TransactionCoordinator> {
         markers: &Arc<MarkerSender>,
         memory: &Arc<ClientMemory>,
     ) -> Arc<Self> {
-        let beside = MarkersAndMemory { markers: Arc::clone(markers), memory: ShardMemory::new(memory) };
+        let beside = MarkersAndMemory {
+            markers: Arc::clone(markers),
+            memory: ShardMemory::new(memory),
+            owners: HashMap::new(),
+        };
         let every = |pause_ms: u64, act| Regularly { every: Duration::from_millis(pause_ms.max(1)), act };
         let regularly = vec![
             every(options.abort_check_ms, TransactionCoordinator::abort_timed_out as fn(&mut _, _, &mut _)),
@@ -118,7 +142,7 @@ impl Shard<TransactionCoordinator> {
     }
 
     /// Begins a command; its reply comes by the channel, which is closed without one when leadership is lost. `client`: the address of who
-    /// sent it. Partitions that a broker adds for a producer count against the address that the id counts against.
+    /// sent it. Partitions that a broker adds for a producer count against the address that the id counts against, and for its owner.
     pub(super) fn submit(
         self: &Arc<Self>,
         caller: &Caller,
@@ -126,12 +150,22 @@ impl Shard<TransactionCoordinator> {
         client: Option<IpAddr>,
     ) -> Result<oneshot::Receiver<Reply>, ErrorCode> {
         caller.check()?;
-        self.request(|machine, MarkersAndMemory { memory, .. }, now, token, effects| {
+        self.request(|machine, MarkersAndMemory { memory, owners, .. }, now, token, effects| {
+            let is_of_broker = caller.account().is_none();
+            if is_of_broker
+                && let Some(Err(error)) = owners.get(command.transactional_id()).map(Caller::check)
+            {
+                effects.replies.push((token, command.refusal(error)));
+                return;
+            }
             let address = client.or_else(|| memory.client(command.transactional_id()));
             machine.set_ids_bytes_left(memory.left(address));
             machine.step(now, token, command, effects);
             memory.note(std::mem::take(&mut effects.memory), address);
-            caller.count_appends(effects.appends.iter());
+            if !is_of_broker {
+                caller.count_appends(effects.appends.iter());
+                owners.extend(effects.written.drain(..).map(|(id, _)| (id, caller.for_later())));
+            }
         })
     }
 

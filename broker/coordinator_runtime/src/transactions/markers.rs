@@ -1,13 +1,15 @@
 //! Sends the markers of a coordinator to the leaders of the transaction's partitions.
 //!
-//! Each broker has its own queue and task, so a broker that does not answer delays only its own markers. A failed marker is
-//! reported and not repeated here: the state machine asks again, and the partition may have another leader by then. The number of
-//! waiting markers is limited by the partitions in open transactions.
+//! A failed marker is reported and not repeated here: the state machine asks again, and the partition may have another leader by then. The
+//! number of waiting markers is limited by the partitions in open transactions.
 //!
-//! That can be millions, so they do not wait in one line. Clients take turns, and so do the small and the large transactions of one client.
+//! That can be millions, and a request is answered only when its slowest partition has the marker. So each [`Lane`] has its own task and
+//! its own requests. A broker that does not answer delays only its own markers, and so does a client with slow partitions.
+//!
+//! A marker that follows records costs no more than they did, so it is free. The others count for the owner of the transactional id. Only
+//! the partition's leader knows which is which.
 
-use std::collections::{HashMap, VecDeque};
-use std::net::IpAddr;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,104 +17,36 @@ use ottla_coordinator::group::TopicPartition;
 use ottla_coordinator::transaction::{MarkerOutcome, MarkerToken, SendMarkers, TransactionCoordinator};
 use ottla_link::Clock;
 use ottla_link::control_runtime::aside_if_many;
-use ottla_link::log_limit::LogLimit;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::internal_topics::CONSUMER_OFFSETS;
-use ottla_partitions::replication::peer::{Peer, PeerError};
 use ottla_partitions::{AckState, AppendedRecords, EndMarker, Partition, ReplicaManager, Waiter};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::write_txn_markers_request::{Marker, Topic};
 use ottla_wire::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use ottla_wire::text::Text;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
-use super::Foundation;
+use super::lanes::{Lane, MARKERS_PER_JOB, Queue, Size, Window};
+use crate::caller::Caller;
 use crate::groups::GroupService;
+use crate::peers::Peers;
 use crate::shard::{Shard, WrittenMarker};
 
-/// The request that carries the transaction version.
-const WRITE_MARKERS_VERSION: i16 = 2;
-/// Transactions in one request.
-const MARKERS_PER_REQUEST_MAX: usize = 1_000;
-/// A request takes no further transaction once it has so many partitions. A broker refuses a request with too many items, however often
-/// it comes, and with it the markers of all other producers. And the next transaction waits for the whole request.
-const PARTITIONS_PER_REQUEST: usize = 1_000;
-/// Markers of one transaction that are written before the next lane has its turn.
-const PARTITIONS_PER_TURN: usize = 250;
+/// What a marker in a partition without records counts for its client, in bytes: every replica writes a page for it.
+pub(super) const EMPTY_MARKER_BYTES: usize = 4_096;
+/// After a turn with such markers, a client above its rate rests for so many times as long as the turn took. It does not wait for its rate:
+/// with a million markers that would take an hour, and consumers may be waiting for some of them.
+const REST_FACTOR: u32 = 9;
 /// While an answer is awaited: how often it is looked at whether the broker is alive at all.
 const ALIVE_CHECK: Duration = Duration::from_millis(500);
-
-/// The transactions that wait in one line.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-struct Lane {
-    /// The address that the transactional id counts against; not known after a load.
-    client: Option<IpAddr>,
-    /// The logarithm of the number of partitions. Many users can have the same address.
-    size: u32,
-}
-
-impl Lane {
-    fn new(client: Option<IpAddr>, partitions: usize) -> Self {
-        Self { client, size: partitions.max(1).ilog2() }
-    }
-
-    /// Large transactions have a connection of their own. A request is answered only when its slowest partition has the marker.
-    fn is_large(self) -> bool {
-        self.size >= PARTITIONS_PER_TURN.ilog2()
-    }
-}
-
-/// What waits for one destination.
-struct Queue<T> {
-    arriving: mpsc::UnboundedReceiver<(Lane, T)>,
-    /// None of them is empty.
-    lanes: HashMap<Lane, VecDeque<T>>,
-    /// The lanes, in the order of their next turns.
-    turns: VecDeque<Lane>,
-}
-
-impl<T> Queue<T> {
-    fn new(arriving: mpsc::UnboundedReceiver<(Lane, T)>) -> Self {
-        Self { arriving, lanes: HashMap::new(), turns: VecDeque::new() }
-    }
-
-    fn push(&mut self, (lane, job): (Lane, T)) {
-        let jobs = self.lanes.entry(lane).or_default();
-        if jobs.is_empty() {
-            self.turns.push_back(lane);
-        }
-        jobs.push_back(job);
-    }
-
-    /// The first job of the lane whose turn it is.
-    fn try_next(&mut self) -> Option<T> {
-        while let Ok(arrived) = self.arriving.try_recv() {
-            self.push(arrived);
-        }
-        let lane = self.turns.pop_front()?;
-        let jobs = self.lanes.get_mut(&lane)?;
-        let job = jobs.pop_front();
-        if jobs.is_empty() {
-            self.lanes.remove(&lane);
-        } else {
-            self.turns.push_back(lane);
-        }
-        job
-    }
-
-    /// Waits for a job. `None`: no more can come.
-    async fn next(&mut self) -> Option<T> {
-        match self.try_next() {
-            Some(job) => Some(job),
-            None => self.arriving.recv().await.map(|(_, job)| job),
-        }
-    }
-}
 
 /// Markers for one destination.
 struct Job {
     shard: Arc<Shard<TransactionCoordinator>>,
+    owner: Caller,
     token: MarkerToken,
     marker: EndMarker,
     transaction_version: i8,
@@ -124,6 +58,14 @@ impl Job {
         self.shard.markers_answered(self.token, outcomes);
     }
 
+    /// Counts the markers in partitions without records. Returns how long the owner has to be quiet because of them.
+    fn count(&self, without_records: usize) -> Duration {
+        self.owner.count(without_records.min(self.partitions.len()) * EMPTY_MARKER_BYTES);
+        let pause_ms =
+            self.owner.account().filter(|_| without_records > 0).map_or(0, |owner| owner.pause_ms());
+        Duration::from_millis(u64::try_from(pause_ms).unwrap_or(0))
+    }
+
     fn no_answer(&self) {
         let outcomes: Vec<_> =
             self.partitions.iter().map(|partition| (partition.clone(), MarkerOutcome::NoAnswer)).collect();
@@ -133,38 +75,39 @@ impl Job {
 
 /// Takes markers from the coordinators of this broker. Sending never blocks and never calls back at once.
 pub(super) struct MarkerSender {
-    jobs: mpsc::UnboundedSender<(Arc<Shard<TransactionCoordinator>>, Lane, SendMarkers)>,
+    jobs: mpsc::UnboundedSender<(Arc<Shard<TransactionCoordinator>>, Caller, SendMarkers)>,
 }
 
 impl MarkerSender {
-    pub(super) fn start(foundation: &Foundation, timeout_ms: u64) -> Arc<Self> {
+    pub(super) fn start(
+        replicas: &Arc<ReplicaManager>,
+        groups: &Arc<GroupService>,
+        tasks: &TaskTracker,
+        stopping: &CancellationToken,
+        timeout_ms: u64,
+    ) -> Arc<Self> {
         let (jobs, receiver) = mpsc::unbounded_channel();
+        let timeout = Duration::from_millis(timeout_ms.max(1));
         let delivery = Arc::new(Delivery {
-            replicas: Arc::clone(&foundation.replicas),
-            groups: Arc::clone(&foundation.groups),
-            timeout: Duration::from_millis(timeout_ms.max(1)),
-            tasks: foundation.tasks.clone(),
-            stopping: foundation.stopping.clone(),
+            replicas: Arc::clone(replicas),
+            groups: Arc::clone(groups),
+            leaders: Peers::new("ottla-markers", timeout),
+            timeout,
+            tasks: tasks.clone(),
+            stopping: stopping.clone(),
         });
-        let stopping = foundation.stopping.clone();
-        foundation.tasks.spawn(async move {
-            tokio::select! {
-                () = delivery.sort(receiver) => {}
-                () = stopping.cancelled() => {}
-            }
-        });
+        tasks.spawn(stopping.clone().run_until_cancelled_owned(delivery.sort(receiver)));
         Arc::new(Self { jobs })
     }
 
     pub(super) fn send(
         &self,
         shard: &Arc<Shard<TransactionCoordinator>>,
-        client: Option<IpAddr>,
+        owner: Caller,
         markers: SendMarkers,
     ) {
-        let lane = Lane::new(client, markers.partitions.len());
         // The task ends only with the broker.
-        drop(self.jobs.send((Arc::clone(shard), lane, markers)));
+        drop(self.jobs.send((Arc::clone(shard), owner, markers)));
     }
 }
 
@@ -185,22 +128,26 @@ fn destination(image: &MetadataImage, partition: &TopicPartition) -> Destination
     }
 }
 
+type Lanes = HashMap<Lane, mpsc::UnboundedSender<(Size, Job)>>;
+
 struct Delivery {
     replicas: Arc<ReplicaManager>,
     groups: Arc<GroupService>,
+    leaders: Peers,
     timeout: Duration,
-    tasks: tokio_util::task::TaskTracker,
+    tasks: TaskTracker,
     stopping: CancellationToken,
 }
 
 impl Delivery {
-    /// Hands each partition's marker to the task of its leader.
+    /// Hands each partition's marker to the task of its lane.
     async fn sort(
         self: Arc<Self>,
-        mut jobs: mpsc::UnboundedReceiver<(Arc<Shard<TransactionCoordinator>>, Lane, SendMarkers)>,
+        mut jobs: mpsc::UnboundedReceiver<(Arc<Shard<TransactionCoordinator>>, Caller, SendMarkers)>,
     ) {
-        let mut destinations: HashMap<(i32, bool), mpsc::UnboundedSender<(Lane, Job)>> = HashMap::new();
-        while let Some((shard, lane, markers)) = jobs.recv().await {
+        let mut lanes = Lanes::new();
+        while let Some((shard, owner, markers)) = jobs.recv().await {
+            let size = Size::of(markers.partitions.len());
             let image = self.replicas.image();
             let mut by_broker: HashMap<i32, Vec<TopicPartition>> = HashMap::new();
             let mut outcomes = Vec::new();
@@ -223,142 +170,113 @@ impl Delivery {
                 shard.markers_answered(markers.token, &outcomes);
             }
             for (broker, partitions) in by_broker {
-                let queue =
-                    destinations.entry((broker, lane.is_large())).or_insert_with(|| self.destination(broker));
-                for part in partitions.chunks(PARTITIONS_PER_TURN) {
+                let lane = Lane::new(owner.owner(), broker, size);
+                for part in partitions.chunks(MARKERS_PER_JOB) {
                     let job = Job {
                         shard: Arc::clone(&shard),
+                        owner: owner.clone(),
                         token: markers.token,
                         marker,
                         transaction_version: i8::try_from(markers.transaction_version.0).unwrap_or(0),
                         partitions: part.to_vec(),
                     };
-                    // Its task ends only with the broker.
-                    drop(queue.send((lane, job)));
+                    self.hand_over(&mut lanes, &lane, (size, job));
                 }
             }
         }
     }
 
-    /// The markers for the partitions that this broker leads.
-    async fn serve_here(&self, mut jobs: Queue<Job>) {
-        let mut written = 0;
-        while let Some(job) = jobs.next().await {
-            written += job.partitions.len();
-            aside_if_many(job.partitions.len(), || self.write_here(job));
-            // Appends do not wait, so nothing else would give up the thread.
-            if written >= PARTITIONS_PER_TURN {
-                written = 0;
-                tokio::task::yield_now().await;
-            }
-        }
-    }
-
-    fn write_here(&self, job: Job) {
-        let begun = WrittenMarkers::begin(&self.replicas, &self.groups, job.marker, &job.partitions);
-        let (groups, timeout) = (Arc::clone(&self.groups), self.timeout);
-        let stopping = self.stopping.clone();
-        self.tasks.spawn(async move {
-            let written = tokio::select! {
-                written = begun.finish(&groups, timeout) => written,
-                () = stopping.cancelled() => return,
-            };
-            let answered = |(partition, error)| (partition, MarkerOutcome::Answered(error));
-            job.answered(&written.into_iter().map(answered).collect::<Vec<_>>());
-        });
-    }
-
-    fn destination(self: &Arc<Self>, broker: i32) -> mpsc::UnboundedSender<(Lane, Job)> {
-        let (sender, receiver) = mpsc::unbounded_channel();
-        let (delivery, stopping) = (Arc::clone(self), self.stopping.clone());
-        self.tasks.spawn(async move {
-            tokio::select! {
-                () = delivery.serve(broker, Queue::new(receiver)) => {}
-                () = stopping.cancelled() => {}
-            }
-        });
-        sender
-    }
-
-    /// One broker's markers, a request at a time.
-    async fn serve(&self, broker: i32, mut jobs: Queue<Job>) {
-        static UNREACHABLE: LogLimit = LogLimit::of_troubles();
-        if broker == self.replicas.shared().options.broker_id {
-            return self.serve_here(jobs).await;
-        }
-        let mut connection: Option<Peer> = None;
-        let mut batch = Vec::new();
-        while next_request(&mut jobs, &mut batch, |job| job.partitions.len()).await {
-            let answer = match self.ask(broker, &mut connection, &batch).await {
-                Ok(answer) => answer,
-                Err(error) => {
-                    connection = None;
-                    if let Some(error) = error
-                        && let Some(left_out) = UNREACHABLE.line(&broker)
-                    {
-                        tracing::warn!(broker, %error, left_out, "cannot send transaction markers; trying again");
-                    }
-                    batch.drain(..).for_each(|job| job.no_answer());
-                    continue;
-                }
-            };
-            for (index, job) in batch.drain(..).enumerate() {
-                match outcomes(&job, answer.markers.get(index)) {
-                    Some(outcomes) => job.answered(&outcomes),
-                    None => job.no_answer(),
-                }
-            }
-        }
-    }
-
-    /// Fails without a reason when the broker has no address, or is dead while its answer is awaited.
-    async fn ask(
-        &self,
-        broker: i32,
-        connection: &mut Option<Peer>,
-        jobs: &[Job],
-    ) -> Result<WriteTxnMarkersResponse, Option<PeerError>> {
-        let request = WriteTxnMarkersRequest { markers: jobs.iter().map(marker_of).collect() };
-        let asking = async {
-            let peer = match connection {
-                Some(peer) => peer,
-                None => connection.insert(self.connect(broker).await?),
-            };
-            peer.call(&request, WRITE_MARKERS_VERSION).await.map_err(Some)
+    /// Starts a task for the lane if it has none, or if its task has ended because it was idle.
+    fn hand_over(self: &Arc<Self>, lanes: &mut Lanes, lane: &Lane, job: (Size, Job)) {
+        let job = match lanes.get(lane) {
+            Some(queue) => match queue.send(job) {
+                Ok(()) => return,
+                Err(refused) => refused.0,
+            },
+            None => job,
         };
+        if lanes.len() == lanes.capacity() {
+            lanes.retain(|_, queue| !queue.is_closed());
+        }
+        let (queue, arriving) = mpsc::unbounded_channel();
+        let mut jobs = Queue::new(arriving);
+        jobs.push(job);
+        lanes.insert(lane.clone(), queue);
+        let served = Arc::clone(self).serve(lane.broker, jobs);
+        self.tasks.spawn(self.stopping.clone().run_until_cancelled_owned(served));
+    }
+
+    /// One lane's markers. The next turn begins when all replicas have those of the last.
+    async fn serve(self: Arc<Self>, broker: i32, mut jobs: Queue<Job>) {
+        let mut window = Window::default();
+        while let Some((turn, markers)) = jobs.next_turn(window.markers(), |job| job.partitions.len()).await {
+            let began = Instant::now();
+            let pause = if broker == self.replicas.shared().options.broker_id {
+                self.write_here(turn, markers).await
+            } else {
+                self.write_elsewhere(broker, &turn).await
+            };
+            let took = began.elapsed();
+            window.note(markers, took);
+            if !pause.is_zero() {
+                tokio::time::sleep(pause.min(took * REST_FACTOR)).await;
+            }
+        }
+    }
+
+    /// For the partitions that this broker leads. Returns how long the owner has to be quiet.
+    async fn write_here(self: &Arc<Self>, jobs: Vec<Job>, markers: usize) -> Duration {
+        let mut pause = Duration::ZERO;
+        let begin = |job: Job| {
+            let begun = WrittenMarkers::begin(&self.replicas, &self.groups, job.marker, &job.partitions);
+            pause = pause.max(job.count(begun.without_records()));
+            let delivery = Arc::clone(self);
+            self.tasks.spawn(self.stopping.clone().run_until_cancelled_owned(async move {
+                let written = begun.finish(&delivery.groups, delivery.timeout).await;
+                let answered = |(partition, error)| (partition, MarkerOutcome::Answered(error));
+                job.answered(&written.into_iter().map(answered).collect::<Vec<_>>());
+            }))
+        };
+        let finishing: Vec<_> = aside_if_many(markers, || jobs.into_iter().map(begin).collect());
+        for task in finishing {
+            drop(task.await);
+        }
+        pause
+    }
+
+    /// The same for another broker, with one request.
+    async fn write_elsewhere(&self, broker: i32, jobs: &[Job]) -> Duration {
+        let answers = self.ask(broker, jobs).await.map(|answer| answer.markers).unwrap_or_default();
+        let mut pause = Duration::ZERO;
+        for (index, job) in jobs.iter().enumerate() {
+            let answer = answers.get(index);
+            let without_records = answer.and_then(|answer| usize::try_from(answer.without_records).ok());
+            pause = pause.max(job.count(without_records.unwrap_or(0)));
+            match outcomes(job, answer) {
+                Some(outcomes) => job.answered(&outcomes),
+                None => job.no_answer(),
+            }
+        }
+        pause
+    }
+
+    /// `None`: the request failed, or the broker died while its answer was awaited.
+    async fn ask(&self, broker: i32, jobs: &[Job]) -> Option<WriteTxnMarkersResponse> {
+        let request = WriteTxnMarkersRequest { markers: jobs.iter().map(marker_of).collect() };
         let died = async {
             while self.is_alive(broker) {
                 tokio::time::sleep(ALIVE_CHECK).await;
             }
         };
         tokio::select! {
-            answer = asking => answer,
-            () = died => Err(None),
+            answer = self.leaders.ask(&self.replicas, broker, &request) => answer.ok(),
+            () = died => None,
         }
     }
 
     fn is_alive(&self, broker: i32) -> bool {
         self.replicas.image().broker(broker.into()).is_some_and(|broker| !broker.fenced)
     }
-
-    async fn connect(&self, broker: i32) -> Result<Peer, Option<PeerError>> {
-        let (host, port) = self.replicas.broker_endpoint(broker).ok_or(None)?;
-        let security = &self.replicas.shared().options.peer_security;
-        Peer::connect(&host, port, "ottla-markers", self.timeout, security).await.map_err(Some)
-    }
-}
-
-/// Waits for jobs and moves those for one request into `batch`. Returns false if no more can come.
-async fn next_request<T>(jobs: &mut Queue<T>, batch: &mut Vec<T>, partitions_of: fn(&T) -> usize) -> bool {
-    let mut next = jobs.next().await;
-    let mut partitions = 0;
-    while let Some(job) = next {
-        partitions += partitions_of(&job);
-        batch.push(job);
-        let has_room = batch.len() < MARKERS_PER_REQUEST_MAX && partitions < PARTITIONS_PER_REQUEST;
-        next = if has_room { jobs.try_next() } else { None };
-    }
-    !batch.is_empty()
 }
 
 fn marker_of(job: &Job) -> Marker {
@@ -414,6 +332,7 @@ pub struct WrittenMarkers {
     outcomes: Vec<(TopicPartition, ErrorCode)>,
     open: Vec<Open>,
     waiter: Arc<Waiter>,
+    without_records: usize,
 }
 
 impl WrittenMarkers {
@@ -426,7 +345,7 @@ impl WrittenMarkers {
         partitions: &[TopicPartition],
     ) -> Self {
         let mut outcomes = Vec::with_capacity(partitions.len());
-        let mut open = Vec::new();
+        let (mut open, mut without_records) = (Vec::new(), 0);
         for (index, partition) in partitions.iter().enumerate() {
             let replica = replicas
                 .topic_by_name(&partition.topic)
@@ -434,8 +353,10 @@ impl WrittenMarkers {
                 .and_then(|topic| topic.partition(partition.partition));
             let error = match replica {
                 Ok(replica) => {
+                    let has_records = replica.has_open_transaction(marker.producer_id);
                     let (then, appended) = match replica.append_marker(marker, Clock::wall_ms()) {
                         Ok(appended) => {
+                            without_records += usize::from(!has_records);
                             if partition.topic == CONSUMER_OFFSETS {
                                 let EndMarker { producer_id, commit, .. } = marker;
                                 let written = WrittenMarker { appended, producer_id, commit };
@@ -453,7 +374,12 @@ impl WrittenMarkers {
             outcomes.push((partition.clone(), error));
         }
         let waiter = Waiter::new(open.len());
-        Self { outcomes, open, waiter }
+        Self { outcomes, open, waiter, without_records }
+    }
+
+    /// How many were written to partitions in which the transaction has no records.
+    pub fn without_records(&self) -> usize {
+        self.without_records
     }
 
     /// Waits until every in-sync replica has them; the offsets that the transaction commits count from then on.
@@ -482,41 +408,5 @@ impl WrittenMarkers {
             }
         }
         self.outcomes
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn large_transactions_go_into_several_requests() {
-        let (sender, receiver) = mpsc::unbounded_channel();
-        let mut jobs = Queue::new(receiver);
-        for partitions in [1, PARTITIONS_PER_REQUEST, 2, 3] {
-            sender.send((Lane::new(None, 1), partitions)).unwrap();
-        }
-        drop(sender);
-        let (mut requests, mut batch) = (Vec::new(), Vec::new());
-        while next_request(&mut jobs, &mut batch, |partitions| *partitions).await {
-            requests.push(std::mem::take(&mut batch));
-        }
-        assert_eq!(requests, [[1, PARTITIONS_PER_REQUEST], [2, 3]]);
-    }
-
-    #[test]
-    fn small_transactions_and_other_clients_do_not_wait_behind_many_large_ones() {
-        let (sender, receiver) = mpsc::unbounded_channel();
-        let mut jobs = Queue::new(receiver);
-        let (eve, bob) = (Some(IpAddr::from([10, 0, 0, 1])), Some(IpAddr::from([10, 0, 0, 2])));
-        for _ in 0..1_000 {
-            sender.send((Lane::new(eve, 9_000), "large")).unwrap();
-        }
-        assert_eq!(jobs.try_next(), Some("large"));
-        sender.send((Lane::new(eve, 3), "small")).unwrap();
-        sender.send((Lane::new(bob, 9_000), "other")).unwrap();
-        let order: Vec<_> = std::iter::from_fn(|| jobs.try_next()).collect();
-        assert_eq!(order[..4], ["large", "small", "other", "large"]);
-        assert!(order.len() == 1_001 && jobs.lanes.is_empty());
     }
 }

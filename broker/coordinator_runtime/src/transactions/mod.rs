@@ -4,13 +4,17 @@
 //! | module | contents |
 //! |---|---|
 //! | `coordinator` | the coordinator of one partition |
+//! | `lanes` | decides which of a client's markers are next, and how many at a time |
 //! | `loading` | reads the log of the partition into the state machine |
 //! | `markers` | sends markers to the leaders of a transaction's partitions, and writes those of this broker |
 //! | `verification` | asks the coordinator before the first record of a transaction is appended |
 
 mod coordinator;
+mod lanes;
 mod loading;
 pub mod markers;
+#[cfg(test)]
+mod tests;
 pub mod verification;
 
 use std::sync::Arc;
@@ -102,7 +106,8 @@ pub struct TransactionService {
 impl TransactionService {
     /// Coordinates nothing until an image says so.
     pub fn new(options: TransactionOptions, foundation: Foundation) -> Arc<Self> {
-        let markers = MarkerSender::start(&foundation, options.commit_timeout_ms);
+        let Foundation { replicas, groups, tasks, stopping, .. } = &foundation;
+        let markers = MarkerSender::start(replicas, groups, tasks, stopping, options.commit_timeout_ms);
         let config = Mutex::new(options.machine.clone());
         Arc::new(Self {
             options,

@@ -1,0 +1,207 @@
+//! Decides which of a client's markers are next, and how many are in progress at a time.
+//!
+//! A marker takes microseconds in one partition and a flush on every replica in another. Those in progress are ahead of other clients'
+//! records at the disks and in the followers' fetches, so their number follows the time that they take.
+
+use std::collections::{HashMap, VecDeque};
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+
+use crate::caller::Owner;
+
+/// Markers of one transaction that stay together. A turn has room for at least so many.
+pub(super) const MARKERS_PER_JOB: usize = 32;
+/// Markers in the first turn of a lane, before anything is known about their time.
+const FIRST_TURN_MARKERS: usize = 128;
+/// A turn takes no further job once it has so many. A broker refuses a request with too many items, however often it comes.
+const TURN_MARKERS_MAX: usize = 1_024;
+/// How much longer than a turn of the smallest size a turn may take.
+const TURN_TIME: Duration = Duration::from_millis(200);
+/// A transaction with so many partitions is large.
+const LARGE_PARTITIONS: usize = 128;
+/// A lane ends when it has had no markers for so long.
+const IDLE_TIME_MAX: Duration = Duration::from_secs(60);
+
+/// The logarithm of the number of partitions in a transaction. Many applications can be the same user at the same address, so sizes take
+/// turns too.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct Size(u32);
+
+impl Size {
+    pub(super) fn of(partitions: usize) -> Self {
+        Self(partitions.max(1).ilog2())
+    }
+}
+
+/// The markers that share requests, and so wait for each other.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) struct Lane {
+    /// Not known after a load.
+    owner: Option<Owner>,
+    /// The leader of the partitions.
+    pub(super) broker: i32,
+    is_large: bool,
+}
+
+impl Lane {
+    pub(super) fn new(owner: Option<Owner>, broker: i32, size: Size) -> Self {
+        Self { owner, broker, is_large: size.0 >= LARGE_PARTITIONS.ilog2() }
+    }
+}
+
+/// How many markers the next turn of a lane can have.
+pub(super) struct Window {
+    markers: usize,
+    /// The part of a turn's time that fewer markers would not save, such as the way to a distant replica.
+    latency: Duration,
+}
+
+impl Default for Window {
+    fn default() -> Self {
+        Self { markers: FIRST_TURN_MARKERS, latency: Duration::ZERO }
+    }
+}
+
+impl Window {
+    pub(super) fn markers(&self) -> usize {
+        self.markers
+    }
+
+    /// A turn with so many markers took so long.
+    pub(super) fn note(&mut self, markers: usize, took: Duration) {
+        self.latency = if self.markers == MARKERS_PER_JOB { took } else { self.latency.min(took) };
+        if took > self.latency + TURN_TIME {
+            self.markers = (self.markers / 4).max(MARKERS_PER_JOB);
+        } else if markers >= self.markers && took <= self.latency + TURN_TIME / 2 {
+            self.markers = (self.markers * 2).min(TURN_MARKERS_MAX);
+        }
+    }
+}
+
+/// What waits in one lane.
+pub(super) struct Queue<T> {
+    arriving: mpsc::UnboundedReceiver<(Size, T)>,
+    /// None of them is empty.
+    by_size: HashMap<Size, VecDeque<T>>,
+    /// The sizes, in the order in which they come next.
+    order: VecDeque<Size>,
+}
+
+impl<T> Queue<T> {
+    pub(super) fn new(arriving: mpsc::UnboundedReceiver<(Size, T)>) -> Self {
+        Self { arriving, by_size: HashMap::new(), order: VecDeque::new() }
+    }
+
+    pub(super) fn push(&mut self, (size, job): (Size, T)) {
+        let jobs = self.by_size.entry(size).or_default();
+        if jobs.is_empty() {
+            self.order.push_back(size);
+        }
+        jobs.push_back(job);
+    }
+
+    /// The first job of the size that comes next.
+    fn try_next(&mut self) -> Option<T> {
+        while let Ok(arrived) = self.arriving.try_recv() {
+            self.push(arrived);
+        }
+        let size = self.order.pop_front()?;
+        let jobs = self.by_size.get_mut(&size)?;
+        let job = jobs.pop_front();
+        if jobs.is_empty() {
+            self.by_size.remove(&size);
+        } else {
+            self.order.push_back(size);
+        }
+        job
+    }
+
+    /// Waits for a job. `None`: no more can come.
+    async fn next(&mut self) -> Option<T> {
+        if let Some(job) = self.try_next() {
+            return Some(job);
+        }
+        if let Ok(arrived) = tokio::time::timeout(IDLE_TIME_MAX, self.arriving.recv()).await {
+            return arrived.map(|(_, job)| job);
+        }
+        // A job that is sent just now either still arrives here, or goes back to its sender.
+        self.arriving.close();
+        self.arriving.recv().await.map(|(_, job)| job)
+    }
+
+    /// Waits for jobs, and takes them until they have `room` markers. Also returns how many they have. `None`: no more can come.
+    pub(super) async fn next_turn(
+        &mut self,
+        room: usize,
+        markers_of: fn(&T) -> usize,
+    ) -> Option<(Vec<T>, usize)> {
+        let mut next = Some(self.next().await?);
+        let (mut jobs, mut markers) = (Vec::new(), 0);
+        while let Some(job) = next {
+            markers += markers_of(&job);
+            jobs.push(job);
+            next = if markers < room { self.try_next() } else { None };
+        }
+        Some((jobs, markers))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The sizes of a busy lane's first turns.
+    fn turns(latency_ms: u32, marker_us: u32) -> Vec<usize> {
+        let mut window = Window::default();
+        let turn = |_| {
+            let markers = window.markers();
+            let writing = Duration::from_micros(marker_us.into()) * u32::try_from(markers).unwrap();
+            window.note(markers, Duration::from_millis(latency_ms.into()) + writing);
+            markers
+        };
+        (0..8).map(turn).collect()
+    }
+
+    #[test]
+    fn slow_markers_get_small_turns_but_distant_replicas_do_not() {
+        assert_eq!(turns(2, 20), [128, 256, 512, 1_024, 1_024, 1_024, 1_024, 1_024]);
+        assert_eq!(turns(2, 5_000), [128, 32, 64, 64, 64, 64, 64, 64]);
+        assert_eq!(turns(500, 20), [128, 32, 64, 128, 256, 512, 1_024, 1_024]);
+    }
+
+    #[tokio::test]
+    async fn large_transactions_go_into_several_requests() {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        let mut jobs = Queue::new(receiver);
+        for markers in [1, 32, 2, 3] {
+            sender.send((Size::of(1), markers)).unwrap();
+        }
+        drop(sender);
+        let mut requests = Vec::new();
+        while let Some((turn, _)) = jobs.next_turn(32, |markers: &usize| *markers).await {
+            requests.push(turn);
+        }
+        assert_eq!(requests, [[1, 32], [2, 3]]);
+    }
+
+    #[test]
+    fn small_transactions_do_not_wait_behind_many_larger_ones() {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        let mut jobs = Queue::new(receiver);
+        for _ in 0..1_000 {
+            sender.send((Size::of(100), "larger")).unwrap();
+        }
+        assert_eq!(jobs.try_next(), Some("larger"));
+        sender.send((Size::of(3), "small")).unwrap();
+        let order: Vec<_> = std::iter::from_fn(|| jobs.try_next()).collect();
+        assert_eq!(order[..3], ["larger", "small", "larger"]);
+        assert!(order.len() == 1_000 && jobs.by_size.is_empty());
+    }
+
+    #[test]
+    fn users_at_one_address_have_their_own_lanes() {
+        let lane = |user: &str| Lane::new(Some(Owner::new(&user.into(), "10.0.0.1")), 1, Size::of(3));
+        assert_ne!(lane("eve"), lane("bob"));
+    }
+}
