@@ -1,5 +1,5 @@
-//! Limits the memory that groups need for their members and offsets, transactional ids for their transactions, and share-partitions, on
-//! this broker.
+//! Limits the memory that groups need for their members and offsets, transactional ids for their transactions, and share-partitions and
+//! their states, on this broker.
 //!
 //! Each counts against one client, by default an address. One client can use half of the memory, so that it does not keep out all others.
 //! That alone is not enough: the log does not say whose its entries are, so after a load the same client could take the other half. The

@@ -12,8 +12,7 @@
 //! | [`log`] | reads and writes the partition of a coordinator |
 //! | [`term`] | one leadership of a coordinator: when it can answer, and who waits |
 //! | [`peers`] | asks other brokers |
-//! | [`memory`] | limits the memory for share states |
-//! | [`client_memory`] | limits the memory for group members, committed offsets and transactional IDs, and shares it out among clients |
+//! | [`client_memory`] | limits the memory for group members, committed offsets, transactional IDs and share states, and shares it out among clients |
 //! | [`caller`] | counts what the coordinators write for a client |
 //!
 //! Start with `shard.rs`. This crate knows no requests or connections.
@@ -22,7 +21,6 @@ pub mod caller;
 pub mod client_memory;
 pub mod groups;
 pub mod log;
-pub mod memory;
 pub mod peers;
 pub mod schemas;
 pub mod shard;

@@ -21,6 +21,9 @@ use tokio::time::Instant;
 /// Connections to one broker. Each needs a local port, and all purposes share those. With 10 ms for an answer, these carry 50,000
 /// requests per second.
 const CONNECTIONS_MAX: usize = 512;
+/// Connections to one broker that are being opened. Hundreds at once would overflow its listen backlog (50 by default), or time out behind
+/// each other's handshakes and begin again, and no other connection to that broker would get through meanwhile.
+const OPENING_MAX: usize = 8;
 /// Connections to one broker that are kept however long they are idle.
 const IDLE_CONNECTIONS_KEPT: usize = 32;
 /// The others are kept for so long. A closed connection blocks its port for a minute, so bursts must not open new ones each time.
@@ -58,14 +61,19 @@ impl PeersError {
     }
 }
 
+/// A semaphore for each broker.
+type ByBroker = Mutex<HashMap<i32, Arc<Semaphore>>>;
+
 /// See the module.
 pub struct Peers {
     /// What the connections are called in the logs and metrics of other brokers.
     client_id: &'static str,
     /// How long a broker may take to answer, and how long a request waits for a connection.
     timeout: Duration,
-    /// By broker: a permit for each connection in use.
-    places: Mutex<HashMap<i32, Arc<Semaphore>>>,
+    /// A permit for each connection in use.
+    places: ByBroker,
+    /// A permit for each connection that is being opened.
+    openings: ByBroker,
     /// By broker, each with the time of its last use; the oldest first.
     idle: Mutex<HashMap<i32, VecDeque<(Peer, Instant)>>>,
 }
@@ -73,7 +81,13 @@ pub struct Peers {
 impl Peers {
     /// No connection yet.
     pub fn new(client_id: &'static str, timeout: Duration) -> Self {
-        Self { client_id, timeout, places: Mutex::default(), idle: Mutex::default() }
+        Self {
+            client_id,
+            timeout,
+            places: Mutex::default(),
+            openings: Mutex::default(),
+            idle: Mutex::default(),
+        }
     }
 
     /// Sends a request in the newest version, which brokers of one cluster speak. The request may arrive twice, because the other end may
@@ -118,8 +132,17 @@ impl Peers {
 
     /// Waits until a connection may be used. One is opened only if none is idle, so this limits the idle ones too.
     async fn place(&self, broker: i32) -> Result<OwnedSemaphorePermit, PeersError> {
-        let new = || Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        let places = Arc::clone(self.places.lock().entry(broker).or_insert_with(new));
+        self.permit(&self.places, CONNECTIONS_MAX, broker).await
+    }
+
+    async fn permit(
+        &self,
+        of: &ByBroker,
+        max: usize,
+        broker: i32,
+    ) -> Result<OwnedSemaphorePermit, PeersError> {
+        let new = || Arc::new(Semaphore::new(max));
+        let places = Arc::clone(of.lock().entry(broker).or_insert_with(new));
         let place = tokio::time::timeout(self.timeout, places.acquire_owned()).await;
         let place = place.ok().and_then(Result::ok).ok_or(PeersError::Busy(broker));
         place.inspect_err(|error| self.log(broker, error))
@@ -130,7 +153,20 @@ impl Peers {
         std::iter::from_fn(next).find_map(|(mut peer, _)| peer.is_open().then_some(peer))
     }
 
+    fn take_used_since(&self, broker: i32, since: Instant) -> Option<Peer> {
+        let mut idle = self.idle.lock();
+        let kept =
+            idle.get_mut(&broker).filter(|kept| kept.back().is_some_and(|(_, used_at)| *used_at > since))?;
+        kept.pop_back().map(|(peer, _)| peer)
+    }
+
+    /// A connection that has answered another request while this one waited is as good as a new one.
     async fn connect(&self, replicas: &ReplicaManager, broker: i32) -> Result<Peer, PeersError> {
+        let asked_at = Instant::now();
+        let _opening = self.permit(&self.openings, OPENING_MAX, broker).await?;
+        if let Some(peer) = self.take_used_since(broker, asked_at) {
+            return Ok(peer);
+        }
         let (host, port) = replicas.broker_endpoint(broker).ok_or(PeersError::NoAddress(broker))?;
         let security = &replicas.shared().options.peer_security;
         let connected = Peer::connect(&host, port, self.client_id, self.timeout, security).await;
@@ -176,6 +212,21 @@ mod tests {
         // These brokers do not exist: a request that gets as far as their address had a place.
         assert!(matches!(peers.ask(&replicas, 99, &request).await, Err(PeersError::NoAddress(99))));
         drop(in_use.pop());
+        assert!(matches!(peers.ask(&replicas, 98, &request).await, Err(PeersError::NoAddress(98))));
+    }
+
+    #[tokio::test]
+    async fn only_a_few_connections_to_a_broker_are_opened_at_a_time() {
+        let directory = tempfile::tempdir().unwrap();
+        let (replicas, _grant) = crate::test_replicas::led(directory.path());
+        let (peers, request) = (Peers::new("test", Duration::from_millis(10)), ListOffsetsRequest::default());
+        let mut opening = Vec::new();
+        for _ in 0..OPENING_MAX {
+            opening.push(peers.permit(&peers.openings, OPENING_MAX, 98).await.unwrap());
+        }
+        assert!(matches!(peers.ask(&replicas, 98, &request).await, Err(PeersError::Busy(98))));
+        assert!(matches!(peers.ask(&replicas, 99, &request).await, Err(PeersError::NoAddress(99))));
+        drop(opening.pop());
         assert!(matches!(peers.ask(&replicas, 98, &request).await, Err(PeersError::NoAddress(98))));
     }
 }

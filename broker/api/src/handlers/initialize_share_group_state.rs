@@ -14,7 +14,7 @@ pub(super) fn handle(
     call: Call,
     request: InitializeShareGroupStateRequest,
 ) -> Answer {
-    let state = StateRequest::new(dispatcher, &call, request.group_id);
+    let state = StateRequest::new(dispatcher, &call, request.group_id).with_owner(request.owner.as_ref());
     call.waiting(async move {
         let mut results = Vec::with_capacity(request.topics.len());
         for topic in request.topics {

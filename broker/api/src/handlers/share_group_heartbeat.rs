@@ -59,8 +59,7 @@ pub(super) fn handle(
             if let Some(waiting) = context.initializations.wait_with(&asker, bytes) {
                 let share = Arc::clone(&context.share);
                 share.spawn(async move {
-                    let _place = context.initializations.first_in_queue(&asker).await;
-                    let _turn = context.initializations.next().await;
+                    let _turn = context.initializations.take(&asker).await;
                     initialize(&context, &caller, group_id, initialization).await;
                     drop(waiting);
                 });

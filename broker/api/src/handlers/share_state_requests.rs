@@ -18,13 +18,19 @@ pub(super) struct StateRequest {
     context: Arc<BrokerContext>,
     permitted: Result<(), ErrorCode>,
     group_id: Text,
+    owner: Option<Text>,
 }
 
 impl StateRequest {
     pub(super) fn new(dispatcher: &Dispatcher, call: &Call, group_id: Text) -> Self {
         let context = Arc::clone(&dispatcher.context);
         let permitted = context.access(call).cluster(Operation::ClusterAction);
-        Self { context, permitted, group_id }
+        Self { context, permitted, group_id, owner: None }
+    }
+
+    /// For the client that the sending broker has named. States that grow need that client's memory.
+    pub(super) fn with_owner(self, owner: Option<&Text>) -> Self {
+        Self { owner: owner.map(Text::detached), ..self }
     }
 
     /// Has a command decided; what was read, if it reads.
@@ -35,7 +41,7 @@ impl StateRequest {
         command: &Command,
     ) -> Result<ReadState, Refused> {
         let key = self.key(topic_id, partition)?;
-        Ok(self.context.share.state_here(&key, command).await?.unwrap_or_default())
+        Ok(self.context.share.state_here(&key, command, self.owner.as_ref()).await?.unwrap_or_default())
     }
 
     pub(super) async fn summary(&self, topic_id: Uuid, partition: i32) -> Result<ReadState, Refused> {

@@ -224,6 +224,8 @@ impl Turn<'_> {
             offsets: &streams.offsets,
             memory_left: self.machinery.memory_left(),
             reserved: streams.reserved,
+            // An assignment also looks at all members and their offsets. They count as the tasks that need the same memory.
+            pause_ms: Reserved(streams.memory_bytes() / memory::ASSIGNED_BYTES).pause_ms(),
         })
     }
 
@@ -278,7 +280,7 @@ impl Turn<'_> {
             streams.keep_offsets(&reply.member_id, command, self.machinery.memory_left());
             reply.endpoint_epoch = streams.endpoint_epoch;
             if command.endpoint_epoch != streams.endpoint_epoch {
-                reply.endpoints = Some(endpoints(&streams.group, &topics));
+                reply.endpoints = endpoints(&streams.group, &topics);
             }
             if command.shutdown_application {
                 streams.shutdown_by = Some(reply.member_id.clone());

@@ -44,7 +44,8 @@ const NO_EPOCH: i32 = -1;
 /// A state without its batches and the group's id.
 const STATE_BYTES: usize = 512;
 
-/// A state can have so many batches even if no memory is left. That is enough for members that process their records in order.
+/// A state can have so many batches even if no memory is left. That is enough for members that process their records in order. They
+/// count from the start, or many states could grow beyond the limit.
 const BATCHES_ALWAYS: usize = 16;
 
 /// A share-partition: a partition as one share group has it.
@@ -220,8 +221,8 @@ pub struct Decision {
 #[derive(Debug, Default)]
 pub struct ShareStates {
     config: ShareStateConfig,
-    /// See [`Self::memory_bytes`].
-    bytes: usize,
+    /// Estimated memory for the states of each group that has any.
+    group_bytes: BTreeMap<Text, usize>,
     /// Bytes that new states may need. None: no limit.
     bytes_left: Option<usize>,
     states: BTreeMap<ShareKey, ShareState>,
@@ -439,12 +440,21 @@ impl ShareStates {
         encoded(records::update(key, &state))
     }
 
-    /// Estimated memory for the states.
-    pub fn memory_bytes(&self) -> usize {
-        self.bytes
+    /// Each group, with the estimated memory for its states.
+    pub fn weigh_all(&self) -> Vec<(Text, usize)> {
+        self.group_bytes.iter().map(|(group_id, bytes)| (group_id.clone(), *bytes)).collect()
     }
 
-    /// How many bytes new states may need beside what [`Self::memory_bytes`] says. One that would need more is refused with
+    /// The same for the group that a record with this key is about.
+    pub fn weigh(&self, key: &Bytes) -> Option<(Text, usize)> {
+        let (Record::Snapshot(key, _) | Record::Update(key, _)) = records::decode(key, None).ok()? else {
+            return None;
+        };
+        let (group_id, bytes) = self.group_bytes.get_key_value(&key.group_id).unwrap_or((&key.group_id, &0));
+        Some((group_id.clone(), *bytes))
+    }
+
+    /// How many bytes new states may need beside what [`Self::weigh_all`] says. One that would need more is refused with
     /// POLICY_VIOLATION, and a write that adds too many batches with COORDINATOR_NOT_AVAILABLE.
     pub fn set_bytes_left(&mut self, bytes: usize) {
         self.bytes_left = Some(bytes);
@@ -484,9 +494,14 @@ impl ShareStates {
             return Ok(Applied::Skipped);
         };
         let key = key.clone();
-        self.bytes -= self.bytes_of(&key);
+        let before = self.bytes_of(&key);
         let applied = self.apply_record(offset, record);
-        self.bytes += self.bytes_of(&key);
+        let after = self.bytes_of(&key);
+        let bytes = self.group_bytes.entry(key.group_id.clone()).or_default();
+        *bytes = *bytes + after - before;
+        if *bytes == 0 {
+            self.group_bytes.remove(&key.group_id);
+        }
         Ok(applied)
     }
 
@@ -558,7 +573,7 @@ impl ShareStates {
 
 /// Estimated memory for a state with so many batches: its places in two maps, and its key.
 fn memory_bytes(key: &ShareKey, batches: usize) -> usize {
-    STATE_BYTES + 2 * key.group_id.len() + batches * std::mem::size_of::<StateBatch>()
+    STATE_BYTES + 2 * key.group_id.len() + batches.max(BATCHES_ALWAYS) * std::mem::size_of::<StateBatch>()
 }
 
 fn encoded(

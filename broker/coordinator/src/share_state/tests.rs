@@ -19,13 +19,17 @@ fn states_need_memory_that_is_left() {
     assert_eq!(log.run(initialize.clone()), Err(ErrorCode::PolicyViolation));
     log.states.set_bytes_left(10_000);
     log.run(initialize.clone()).unwrap();
-    let empty = log.states.memory_bytes();
+    let empty = log.states.weigh_all()[0].1;
     log.write(0, 0, &[batch(0, 4, 0, 1), batch(6, 9, 0, 1)]).unwrap();
-    assert_eq!(log.states.memory_bytes(), empty + 2 * std::mem::size_of::<StateBatch>());
+    assert_eq!(log.states.weigh_all(), [(key().group_id, empty)], "the first batches count from the start");
+    log.write(0, 0, &(10..26).map(|at| batch(2 * at, 2 * at, 2, 1)).collect::<Vec<_>>()).unwrap();
+    let grown = empty + 2 * std::mem::size_of::<StateBatch>();
+    assert_eq!(log.states.weigh(&log.records[0].key), Some((key().group_id, grown)));
     log.states.set_bytes_left(0);
     log.run(initialize).unwrap();
     log.run(Command::Delete).unwrap();
-    assert_eq!(log.states.memory_bytes(), 0);
+    assert_eq!(log.states.weigh(&log.records[0].key), Some((key().group_id, 0)));
+    assert!(log.states.weigh_all().is_empty());
 }
 
 #[test]

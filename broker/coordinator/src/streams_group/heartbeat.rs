@@ -6,7 +6,6 @@ use std::sync::Arc;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 
-use super::TASK_OFFSETS_PER_MEMBER_MAX;
 use super::command::{Status, StatusCode, StreamsHeartbeat, StreamsHeartbeatReply};
 use super::configure::Configured;
 use super::reconcile::is_subset;
@@ -16,6 +15,7 @@ use super::state::{
 };
 use super::topology::Topology;
 use super::update::{self, Context, Update, Updated};
+use super::{MEMBER_ID_BYTES_MAX, TASK_OFFSETS_PER_MEMBER_MAX};
 use crate::consumer_group::heartbeat::{fenced_instance, unknown_instance, unreleased_instance};
 use crate::consumer_group::{JOIN_EPOCH, LEAVE_STATIC_EPOCH, MemberState, Refusal};
 use crate::group::{MEMBER_TEXTS_BYTES_MAX, MEMBERS_PER_GROUP_MAX};
@@ -70,6 +70,9 @@ pub(crate) fn validate(command: &StreamsHeartbeat) -> Result<(), Refusal> {
         return invalid("MemberEpoch must be greater than or equal to -2.");
     } else if command.topology.is_some() {
         return invalid("Topology can only be provided when (re-)joining.");
+    }
+    if command.process_id.iter().chain([&command.member_id]).any(|id| id.len() > MEMBER_ID_BYTES_MAX) {
+        return invalid("MemberId or ProcessId is too long.");
     }
     if texts_bytes(command) > MEMBER_TEXTS_BYTES_MAX {
         return invalid("The member's metadata is too long.");

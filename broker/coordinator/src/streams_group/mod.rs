@@ -51,3 +51,11 @@ pub const TOPOLOGY_TEXTS_BYTES_MAX: usize = 1 << 20;
 /// Bytes of a subtopology's id; Kafka Streams numbers them. Assignments and task offsets repeat the id, so it must fit into the fixed estimate
 /// for a task. A topology with a longer one is refused likewise.
 pub const SUBTOPOLOGY_ID_BYTES_MAX: usize = 64;
+/// Bytes of a member's id and of its process id; Kafka Streams uses UUIDs. They are compared for each task of the member. A longer one is
+/// refused with INVALID_REQUEST.
+pub const MEMBER_ID_BYTES_MAX: usize = 255;
+/// Tags that a group can require of its members; Kafka Streams allows 5. Further ones are ignored, because each new group epoch writes
+/// all of them to the log.
+pub const RACK_TAGS_MAX: usize = 16;
+/// Bytes of such a tag; Kafka Streams allows 20. A longer one is ignored too.
+pub const RACK_TAG_BYTES_MAX: usize = 64;

@@ -475,8 +475,10 @@ impl StreamsGroup {
                         numbers.remove(&number);
                     }
                 }
+                if numbers.is_empty() {
+                    self.owners.remove(id);
+                }
             }
         }
-        self.owners.retain(|_, numbers| !numbers.is_empty());
     }
 }

@@ -45,6 +45,8 @@ pub(crate) struct Context<'a> {
     pub(crate) memory_left: usize,
     /// The tasks that count already.
     pub(crate) reserved: Reserved,
+    /// The least time between two assignments, because of the size of the group.
+    pub(crate) pause_ms: i64,
 }
 
 /// A member and what its request says.
@@ -255,8 +257,7 @@ fn next_target<'a>(
 fn interval_is_over(group: &StreamsGroup, context: &Context<'_>) -> bool {
     let since_ms = context.wall_ms.saturating_sub(group.target_timestamp_ms);
     // A clock that went back must not stop assignments.
-    since_ms < 0
-        || (since_ms >= context.config.assignment_interval_ms && since_ms >= group.targeted().pause_ms())
+    since_ms < 0 || since_ms >= context.config.assignment_interval_ms.max(context.pause_ms)
 }
 
 /// The records of a new target for everybody, and the target of the member that the group does not have yet as it is now.

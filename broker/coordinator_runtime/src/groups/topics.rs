@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use ottla_coordinator::consumer_group::{GroupOverrides, TopicView, TopicsView};
 use ottla_coordinator::share_group::ShareOverrides;
-use ottla_coordinator::streams_group::StreamsOverrides;
+use ottla_coordinator::streams_group::{RACK_TAG_BYTES_MAX, RACK_TAGS_MAX, StreamsOverrides};
 use ottla_metadata::image::{MetadataDelta, MetadataImage, TopicImage};
 use ottla_proto::metadata::ResourceType;
 use ottla_wire::text::Text;
@@ -119,7 +119,11 @@ fn overrides_of(configs: &BTreeMap<String, String>) -> GroupOverrides {
             acceptable_recovery_lag: of(configs, "streams.acceptable.recovery.lag"),
             task_offset_interval_ms: of(configs, "streams.task.offset.interval.ms"),
             rack_tags: configs.get("streams.rack.aware.assignment.tags").map(|tags| {
-                tags.split(',').map(str::trim).filter(|tag| !tag.is_empty()).map(Text::from).collect()
+                let tags = tags.split(',').map(str::trim);
+                tags.filter(|tag| (1..=RACK_TAG_BYTES_MAX).contains(&tag.len()))
+                    .take(RACK_TAGS_MAX)
+                    .map(Text::from)
+                    .collect()
             }),
         },
     }
@@ -206,5 +210,14 @@ mod tests {
         assert!(!cluster.apply(topic(1, "a", 0)) || cluster.view.topics.by_name("a").is_some());
         assert!(cluster.apply(vec![config("g", name, None)]));
         assert!(cluster.view.overrides.is_empty());
+    }
+
+    #[test]
+    fn a_group_requires_only_a_few_short_tags() {
+        let tags = (0..1_000).map(|number| format!("t{number}")).collect::<Vec<_>>().join(",");
+        let value = format!("{},{tags}", "x".repeat(RACK_TAG_BYTES_MAX + 1));
+        let configs = BTreeMap::from([("streams.rack.aware.assignment.tags".to_owned(), value)]);
+        let tags = overrides_of(&configs).streams.rack_tags.unwrap();
+        assert_eq!((tags.len(), &*tags[0]), (RACK_TAGS_MAX, "t0"));
     }
 }

@@ -38,9 +38,9 @@ const RANGES_INCLUDED: usize = 8;
 /// A record of the share coordinator in its log, without the group's id and the batches.
 const STATE_RECORD_BYTES: usize = 128;
 
-/// Share-partitions that ask for their states at the same time. They leave most connections to the acknowledgements.
+/// Share-partitions whose states are loaded, initialized or deleted at the same time. They leave most connections to the acknowledgements.
 pub(super) const LOADS_MAX: usize = 128;
-/// And those of the clients at one address.
+/// And those of one client. For loads, that is an address.
 pub(super) const LOADS_PER_CLIENT_MAX: usize = 32;
 
 /// While members have locks, these are looked at so often at least.
@@ -282,7 +282,7 @@ impl ShareService {
         let ended = live.inner.lock().ended;
         match ended {
             Some(error) => Err(error.into()),
-            None => self.persist(&live.key, command).await,
+            None => self.persist(&live.key, command, None).await,
         }
     }
 
@@ -433,7 +433,15 @@ impl ShareService {
             if let Command::Write { batches, .. } = command { size_of_val(&batches[..]) } else { 0 };
         caller.wait().await;
         caller.count(STATE_RECORD_BYTES + key.group_id.len() + batches);
-        self.persist(key, command).await.map(drop)
+        let owner = caller.owner().map(|owner| owner.name());
+        // One request can initialize or delete thousands of states, so clients take turns. A client that waits for its rate has none.
+        let _turn = if matches!(command, Command::Write { .. }) {
+            None
+        } else {
+            let asker = Asker::new(owner.as_deref().unwrap_or_default(), "");
+            Some(self.load_turns.take(&asker).await)
+        };
+        self.persist(key, command, owner.as_ref()).await.map(drop)
     }
 
     /// Writes what there is to write, if nothing is on its way.

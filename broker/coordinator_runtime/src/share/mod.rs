@@ -45,7 +45,6 @@ use ottla_link::{Clock, Counter};
 use ottla_partitions::ReplicaManager;
 
 use crate::client_memory::ClientMemory;
-use crate::memory::CoordinatorMemory;
 use crate::peers::Peers;
 use crate::shard::Shard;
 use crate::shards::Shards;
@@ -162,8 +161,8 @@ pub struct ShareService {
     foundation: ShareFoundation,
     clock: Clock,
     shards: Shards<StateCoordinator>,
-    /// For share states.
-    states_memory: Arc<CoordinatorMemory>,
+    /// For share states, by the name of their owner.
+    states_memory: Arc<ClientMemory<Text>>,
     /// Share coordinators on other brokers.
     coordinators: Peers,
     /// Held by who creates the topic of share states: when the controller refused it.
@@ -177,7 +176,7 @@ pub struct ShareService {
     /// Limits how many tasks build batches of dead letters at the same time.
     dead_letter_turns: Semaphore,
     dead_letter_leaders: Peers,
-    /// For the requests to share coordinators that load share-partitions.
+    /// For the requests to share coordinators that load, initialize or delete share-partitions.
     load_turns: Turns,
     /// Held during a search for a first offset by time.
     search_turn: tokio::sync::Mutex<()>,
@@ -195,7 +194,7 @@ impl ShareService {
             foundation,
             clock: Clock::default(),
             shards,
-            states_memory: CoordinatorMemory::new("share states", STATES_BYTES_MAX),
+            states_memory: ClientMemory::new("share states", STATES_BYTES_MAX),
             coordinators: Peers::new("ottla-share", persister::ANSWER_TIMEOUT),
             creation: tokio::sync::Mutex::default(),
             live: Mutex::default(),
@@ -228,10 +227,16 @@ impl ShareService {
         });
     }
 
-    /// Asks the share coordinator of this very broker, as other brokers do by the share state APIs.
-    pub async fn state_here(&self, key: &ShareKey, command: &Command) -> Result<Option<ReadState>, Refused> {
+    /// Asks the share coordinator of this very broker, as other brokers do by the share state APIs. `owner` names the client that
+    /// the command is for.
+    pub async fn state_here(
+        &self,
+        key: &ShareKey,
+        command: &Command,
+        owner: Option<&Text>,
+    ) -> Result<Option<ReadState>, Refused> {
         let shard = self.shard_of(key)?;
-        shard.submit(key, is_partition(&self.foundation.replicas.image(), key), command).await
+        shard.submit(key, is_partition(&self.foundation.replicas.image(), key), command, owner).await
     }
 
     /// What this very broker knows of a share-partition as its share coordinator.

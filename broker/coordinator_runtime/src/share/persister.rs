@@ -40,17 +40,24 @@ const REFUSED_PAUSE: Duration = Duration::from_secs(2);
 struct Question<'a> {
     key: &'a ShareKey,
     command: Option<&'a Command>,
+    /// Names the client whose memory the state needs.
+    owner: Option<&'a Text>,
 }
 
 impl ShareService {
     /// Has a command carried out by the share coordinator; tries again while it is being looked for.
-    pub async fn persist(&self, key: &ShareKey, command: &Command) -> Result<ReadState, Refused> {
-        self.ask(&Question { key, command: Some(command) }).await
+    pub(super) async fn persist(
+        &self,
+        key: &ShareKey,
+        command: &Command,
+        owner: Option<&Text>,
+    ) -> Result<ReadState, Refused> {
+        self.ask(&Question { key, command: Some(command), owner }).await
     }
 
     /// What the share coordinator knows of a share-partition.
     pub async fn summary(&self, key: &ShareKey) -> Result<ReadState, Refused> {
-        self.ask(&Question { key, command: None }).await
+        self.ask(&Question { key, command: None, owner: None }).await
     }
 
     async fn ask(&self, question: &Question<'_>) -> Result<ReadState, Refused> {
@@ -85,7 +92,9 @@ impl ShareService {
             .0;
         if leader == replicas.shared().options.broker_id {
             return match question.command {
-                Some(command) => Ok(self.state_here(question.key, command).await?.unwrap_or_default()),
+                Some(command) => {
+                    Ok(self.state_here(question.key, command, question.owner).await?.unwrap_or_default())
+                }
                 None => self.summary_here(question.key).await,
             };
         }
@@ -170,6 +179,7 @@ impl Asked<'_> {
     async fn answer(&self, question: &Question<'_>) -> Answer {
         let ShareKey { group_id, topic_id, partition } = question.key;
         let (group_id, topic_id, partition) = (group_id.clone(), *topic_id, *partition);
+        let owner = question.owner.cloned();
         match question.command {
             None => {
                 let partitions = vec![summary::Partition { partition, leader_epoch: -1 }];
@@ -196,7 +206,7 @@ impl Asked<'_> {
                     start_offset: *start_offset,
                 };
                 let topics = vec![initialize::Topic { topic_id, partitions: vec![asked] }];
-                let answer = self.ask(&InitializeShareGroupStateRequest { group_id, topics }).await?;
+                let answer = self.ask(&InitializeShareGroupStateRequest { group_id, topics, owner }).await?;
                 let found = answer.results.into_iter().flat_map(|result| result.partitions).next();
                 Ok(found.map_or_else(missing, |found| outcome(found.error_code, found.error_message)))
             }
@@ -244,7 +254,7 @@ impl Asked<'_> {
                     state_batches: batches.iter().map(batch).collect(),
                 };
                 let topics = vec![write::Topic { topic_id, partitions: vec![asked] }];
-                let answer = self.ask(&WriteShareGroupStateRequest { group_id, topics }).await?;
+                let answer = self.ask(&WriteShareGroupStateRequest { group_id, topics, owner }).await?;
                 let found = answer.results.into_iter().flat_map(|result| result.partitions).next();
                 Ok(found.map_or_else(missing, |found| outcome(found.error_code, found.error_message)))
             }

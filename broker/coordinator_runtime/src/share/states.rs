@@ -16,8 +16,8 @@ use ottla_wire::records::{BatchHeader, Record};
 use ottla_wire::text::Text;
 
 use super::{Refused, ShareOptions, is_partition};
+use crate::client_memory::{ClientMemory, ShardMemory};
 use crate::log::{Found, Machine, found};
-use crate::memory::{CoordinatorMemory, PartitionMemory};
 use crate::shard::{self, Beside, Coordinator, Regularly, Shard};
 
 /// Records of one round of upkeep.
@@ -52,6 +52,8 @@ struct Pending {
     /// It takes too long.
     is_late: bool,
     is_upkeep: bool,
+    /// The client that the group counts against if the records make it grow.
+    owner: Option<Text>,
     /// What a snapshot replaces goes only when the snapshot is committed: else both could be lost.
     redundant_before: Option<i64>,
 }
@@ -60,6 +62,10 @@ struct Pending {
 pub(super) struct StateCoordinator {
     replicas: Arc<ReplicaManager>,
     states: ShareStates,
+    /// What the states of all partitions need, by the name of their owner.
+    all_memory: Arc<ClientMemory<Text>>,
+    /// What each group needs here, while this machine leads.
+    memory: ShardMemory<Text>,
     /// The offset behind the last record.
     log_end: i64,
     pending: BTreeMap<Ticket, Pending>,
@@ -67,8 +73,9 @@ pub(super) struct StateCoordinator {
 }
 
 impl StateCoordinator {
-    fn new(replicas: Arc<ReplicaManager>, states: ShareStates) -> Self {
-        Self { replicas, states, log_end: 0, pending: BTreeMap::new(), last_ticket: 0 }
+    fn new(replicas: Arc<ReplicaManager>, states: ShareStates, all_memory: Arc<ClientMemory<Text>>) -> Self {
+        let memory = ShardMemory::new(&all_memory);
+        Self { replicas, states, all_memory, memory, log_end: 0, pending: BTreeMap::new(), last_ticket: 0 }
     }
 
     fn step(
@@ -76,8 +83,12 @@ impl StateCoordinator {
         now: Now,
         token: RequestToken,
         (key, is_partition, command): (&ShareKey, bool, &Command),
+        asker: Option<&Text>,
         effects: &mut Effects,
     ) {
+        // A group keeps its owner. Otherwise a user could hand its groups to another address, and start again with nothing.
+        let owner = self.memory.client(&key.group_id).or_else(|| asker.cloned());
+        self.states.set_bytes_left(self.memory.left(owner.clone()));
         let decision = match self.states.decide(now.wall_ms, key, is_partition, command) {
             Ok(decision) => decision,
             Err(refusal) => {
@@ -88,7 +99,7 @@ impl StateCoordinator {
         match decision.record {
             Some(record) => {
                 let replies = vec![(token, Ok(decision.read))];
-                self.append(vec![record], Pending { replies, ..Pending::default() }, effects);
+                self.append(vec![record], Pending { replies, owner, ..Pending::default() }, effects);
             }
             None => self.tell(token, decision.read, effects),
         }
@@ -145,18 +156,25 @@ impl Machine for StateCoordinator {
 impl Coordinator for StateCoordinator {
     type Reply = Reply;
     type Effects = Effects;
-    type Beside = LogAndMemory;
+    type Beside = OwnLog;
 
     fn emptied(&self) -> Self {
-        Self::new(Arc::clone(&self.replicas), ShareStates::new(self.states.config()))
+        Self::new(
+            Arc::clone(&self.replicas),
+            ShareStates::new(self.states.config()),
+            Arc::clone(&self.all_memory),
+        )
     }
 
     fn take_settings(&mut self, _: &Self) {}
 
-    fn lead(&mut self, _: Now, _: i32, _: &mut Effects) {}
+    fn lead(&mut self, _: Now, _: i32, _: &mut Effects) {
+        self.memory.note(self.states.weigh_all(), None);
+    }
 
     fn resign(&mut self, _: &mut Effects) {
         self.pending.clear();
+        self.memory.clear();
     }
 
     fn appended(&mut self, ticket: Ticket, base_offset: i64, records: &[CoordinatorRecord]) {
@@ -169,6 +187,8 @@ impl Coordinator for StateCoordinator {
                 }
             }
         }
+        let owner = self.pending.get_mut(&ticket).and_then(|pending| pending.owner.take());
+        self.memory.note(records.iter().filter_map(|record| self.states.weigh(&record.key)).collect(), owner);
         if let Some(pending) = self.pending.get_mut(&ticket).filter(|pending| pending.is_upkeep) {
             pending.redundant_before = Some(self.states.redundant_before(self.log_end));
         }
@@ -203,13 +223,12 @@ impl Coordinator for StateCoordinator {
     fn tick(&mut self, _: Now, _: &mut Effects) {}
 }
 
-/// What share states need besides their records.
-pub(super) struct LogAndMemory {
+/// Deletes the records that share states do not need any more.
+pub(super) struct OwnLog {
     partition: Arc<Partition>,
-    memory: PartitionMemory,
 }
 
-impl Beside<StateCoordinator> for LogAndMemory {
+impl Beside<StateCoordinator> for OwnLog {
     fn carry_out(&mut self, _: &Arc<Shard<StateCoordinator>>, effects: &mut Effects) {
         let Some(before) = effects.redundant_before.take() else { return };
         let view = self.partition.view();
@@ -228,10 +247,11 @@ impl Shard<StateCoordinator> {
         partition: Arc<Partition>,
         leader_epoch: i32,
         options: &ShareOptions,
-        memory: &Arc<CoordinatorMemory>,
+        memory: &Arc<ClientMemory<Text>>,
     ) -> Arc<Self> {
-        let machine = StateCoordinator::new(Arc::clone(replicas), ShareStates::new(options.states));
-        let beside = LogAndMemory { partition: Arc::clone(&partition), memory: PartitionMemory::new(memory) };
+        let machine =
+            StateCoordinator::new(Arc::clone(replicas), ShareStates::new(options.states), Arc::clone(memory));
+        let beside = OwnLog { partition: Arc::clone(&partition) };
         let keep_short = Regularly {
             every: Duration::from_millis(options.prune_interval_ms.max(1)),
             act: StateCoordinator::keep_short,
@@ -246,10 +266,10 @@ impl Shard<StateCoordinator> {
         key: &ShareKey,
         is_partition: bool,
         command: &Command,
+        owner: Option<&Text>,
     ) -> Result<Option<ReadState>, Refused> {
-        let reply = self.request(|machine, beside, now, token, effects| {
-            machine.states.set_bytes_left(beside.memory.note(machine.states.memory_bytes()));
-            machine.step(now, token, (key, is_partition, command), effects);
+        let reply = self.request(|machine, _, now, token, effects| {
+            machine.step(now, token, (key, is_partition, command), owner, effects);
         })?;
         reply.await.unwrap_or_else(|_| Err(ErrorCode::NotCoordinator.into()))
     }

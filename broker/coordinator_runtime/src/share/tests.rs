@@ -7,6 +7,7 @@ use ottla_coordinator::share_partition::{AcquireMode, Wanted};
 use ottla_coordinator::share_state::StateBatch;
 use ottla_link::Grant;
 use ottla_partitions::Partition;
+use ottla_security::turns::Asker;
 use ottla_test_images::{TOPIC, image};
 
 use super::*;
@@ -39,14 +40,16 @@ impl Node {
     }
 
     fn shard(replicas: &Arc<ReplicaManager>, leader_epoch: i32) -> Arc<Shard<StateCoordinator>> {
+        Self::shard_with(replicas, leader_epoch, &ClientMemory::new("states", usize::MAX))
+    }
+
+    fn shard_with(
+        replicas: &Arc<ReplicaManager>,
+        leader_epoch: i32,
+        memory: &Arc<ClientMemory<Text>>,
+    ) -> Arc<Shard<StateCoordinator>> {
         let options = ShareOptions { write_timeout_ms: 50, prune_interval_ms: 10, ..ShareOptions::default() };
-        let shard = Shard::new(
-            replicas,
-            replicas.by_name(TOPIC, 0).unwrap(),
-            leader_epoch,
-            &options,
-            &CoordinatorMemory::new("states", usize::MAX),
-        );
+        let shard = Shard::new(replicas, replicas.by_name(TOPIC, 0).unwrap(), leader_epoch, &options, memory);
         tokio::spawn(Arc::clone(&shard).run(CancellationToken::new()));
         shard
     }
@@ -60,7 +63,7 @@ impl Node {
     }
 
     async fn submit(&self, command: &Command) -> Result<(), ErrorCode> {
-        self.shard.submit(&key(), true, command).await.map(drop).map_err(|refused| refused.error)
+        self.shard.submit(&key(), true, command, None).await.map(drop).map_err(|refused| refused.error)
     }
 
     /// Until it answers anything else.
@@ -137,13 +140,9 @@ async fn what_a_snapshot_replaces_goes_only_when_the_snapshot_is_committed() {
     assert_eq!(node.told().await, Ok(9));
 }
 
-/// With a state topic that cannot be made, every share-partition is loaded for long.
-#[tokio::test]
-async fn a_fetch_ends_with_its_session_and_leaves_no_share_partitions_behind() {
-    let dir = tempfile::tempdir().unwrap();
-    let (replicas, _grant) = led(dir.path());
-    let topic_id = uuid::Uuid::from(replicas.image().topic_by_name(TOPIC).unwrap().id);
-    let service = ShareService::new(
+/// It has no controller, so it cannot make its state topic.
+fn service(replicas: Arc<ReplicaManager>) -> Arc<ShareService> {
+    ShareService::new(
         ShareOptions::default(),
         ShareFoundation {
             replicas,
@@ -153,7 +152,16 @@ async fn a_fetch_ends_with_its_session_and_leaves_no_share_partitions_behind() {
             tasks: TaskTracker::new(),
             stopping: CancellationToken::new(),
         },
-    );
+    )
+}
+
+/// With a state topic that cannot be made, every share-partition is loaded for long.
+#[tokio::test]
+async fn a_fetch_ends_with_its_session_and_leaves_no_share_partitions_behind() {
+    let dir = tempfile::tempdir().unwrap();
+    let (replicas, _grant) = led(dir.path());
+    let topic_id = uuid::Uuid::from(replicas.image().topic_by_name(TOPIC).unwrap().id);
+    let service = service(replicas);
     let fetch = |wait| ShareFetch {
         reader: Default::default(),
         caller: Default::default(),
@@ -189,4 +197,60 @@ async fn a_fetch_ends_with_its_session_and_leaves_no_share_partitions_behind() {
     assert_eq!(service.counts().partitions, 0);
     service.fetch(&fetch(Duration::ZERO)).await;
     assert_eq!(service.counts().partitions, 0, "without a session there is nothing to load");
+}
+
+#[tokio::test]
+async fn a_client_with_many_groups_leaves_memory_for_the_states_of_others() {
+    const BYTES_MAX: usize = 200_000;
+    let dir = tempfile::tempdir().unwrap();
+    let (replicas, grant) = led(dir.path());
+    replicas.apply_image(&image(1, 1, 1, (5, 1), &[1]), None);
+    let memory = ClientMemory::new("states", BYTES_MAX);
+    let mut node = Node { shard: Node::shard_with(&replicas, 5, &memory), replicas, grant, _dir: dir };
+    let mut groups = 0..;
+    let mut start = async |node: &Node, owner: &str| {
+        let key = ShareKey { group_id: format!("g{}", groups.next().unwrap()).into(), ..key() };
+        let outcome = node.shard.submit(&key, true, &initialize(0), Some(&Text::from(owner))).await;
+        outcome.map(drop).map_err(|refused| refused.error)
+    };
+    node.loaded().await;
+    while start(&node, "eve").await.is_ok() {}
+    assert_eq!(start(&node, "eve").await, Err(ErrorCode::PolicyViolation));
+    let (of_eve, _) = memory.needed_and_max();
+    assert!((BYTES_MAX / 3..=BYTES_MAX / 2).contains(&of_eve), "{of_eve}");
+    // The next leader does not know whose these are.
+    node.shard.resign();
+    assert_eq!(memory.needed_and_max().0, 0);
+    node.replicas.apply_image(&image(1, 1, 1, (6, 2), &[1]), None);
+    node.shard = Node::shard_with(&node.replicas, 6, &memory);
+    node.loaded().await;
+    assert_eq!(memory.needed_and_max().0, of_eve);
+    while start(&node, "eve").await.is_ok() {}
+    assert_eq!(start(&node, "bob").await, Ok(()));
+}
+
+#[tokio::test]
+async fn a_client_initializes_only_a_few_share_partitions_at_a_time() {
+    let dir = tempfile::tempdir().unwrap();
+    let (replicas, _grant) = led(dir.path());
+    let service = service(replicas);
+    for partition in 0..500 {
+        let service = Arc::clone(&service);
+        tokio::spawn(async move {
+            let key = ShareKey { partition, ..key() };
+            service.persist_for(&crate::caller::Caller::default(), &key, &initialize(0)).await
+        });
+    }
+    let has_turn = async |user: &str| {
+        tokio::time::timeout(Duration::from_millis(10), service.load_turns.take(&Asker::new(user, "")))
+            .await
+            .is_ok()
+    };
+    let all_taken = async {
+        while has_turn("").await {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, all_taken).await.unwrap();
+    assert!(has_turn("bob").await);
 }

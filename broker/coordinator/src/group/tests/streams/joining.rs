@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::consumer_group::{GroupOverrides, Refusal};
-use crate::streams_group::{Endpoint, StreamsOverrides};
+use crate::streams_group::{Endpoint, MEMBER_ID_BYTES_MAX, StreamsOverrides};
 
 #[test]
 fn first_members_wait_for_more_and_then_share() {
@@ -57,6 +57,40 @@ fn a_huge_group_waits_between_assignments_even_without_an_interval() {
     h.pass(200);
     settle(&mut h, &mut [&mut one, &mut other]);
     assert_eq!((one.active_count(), other.active_count()), (10_000, 10_000));
+}
+
+#[test]
+fn a_group_with_many_members_and_few_tasks_waits_between_assignments_too() {
+    let mut config = streams_config();
+    config.streams.initial_rebalance_delay_ms = 3_000;
+    let mut h = Harness::new(config);
+    h.machine.set_topics(topics(&all_topics(1)));
+    for number in 0..2_000 {
+        assert_eq!(Worker::new(&format!("m{number}"), "p").join(&mut h).error, ErrorCode::None);
+    }
+    h.pass(3_000);
+    let mut late = Worker::new("late", "p");
+    assert_eq!(codes(&late.join(&mut h)), [StatusCode::AssignmentDelayed]);
+    h.pass(1_000);
+    assert!(codes(&late.beat(&mut h)).is_empty());
+}
+
+#[test]
+fn a_huge_list_of_endpoints_is_left_out() {
+    let names: Vec<String> = (0..1_000).map(|number| format!("t{number}")).collect();
+    let mut h = harness(&names.iter().map(|name| (name.as_str(), 10_000)).collect::<Vec<_>>());
+    let reader = request::Subtopology {
+        subtopology_id: text("0"),
+        source_topics: names.iter().map(|name| text(name)).collect(),
+        ..Default::default()
+    };
+    let topology = request::Topology { epoch: 0, subtopologies: vec![reader] };
+    let mut one = Worker { topology, ..Worker::new("a", "p") };
+    let user_endpoint = Some(Endpoint { host: text("host"), port: 40_000 });
+    let reply =
+        h.streams_heartbeat(StreamsHeartbeat { user_endpoint, endpoint_epoch: -1, ..one.join_command() });
+    one.learn(&reply);
+    assert_eq!((one.active_count(), reply.endpoints.is_none()), (10_000, true));
 }
 
 #[test]
@@ -118,7 +152,9 @@ fn what_does_not_make_sense_is_refused() {
         StreamsHeartbeat { member_epoch: -3, ..one.command() },
         StreamsHeartbeat { member_epoch: -2, ..one.command() },
         StreamsHeartbeat { member_epoch: 1, topology: good.topology.clone(), ..one.command() },
-        StreamsHeartbeat { process_id: Some(text(&"p".repeat(MEMBER_TEXTS_BYTES_MAX))), ..good.clone() },
+        StreamsHeartbeat { rack_id: Some(text(&"r".repeat(MEMBER_TEXTS_BYTES_MAX))), ..good.clone() },
+        StreamsHeartbeat { process_id: Some(text(&"p".repeat(MEMBER_ID_BYTES_MAX + 1))), ..good.clone() },
+        StreamsHeartbeat { member_id: text(&"m".repeat(MEMBER_ID_BYTES_MAX + 1)), ..good.clone() },
     ];
     for command in bad {
         assert_eq!(h.streams_heartbeat(command.clone()).error, ErrorCode::InvalidRequest, "{command:?}");
