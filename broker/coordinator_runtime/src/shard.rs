@@ -17,6 +17,7 @@ use ottla_link::Lock;
 use ottla_link::log_limit::LogLimit;
 use ottla_partitions::{AckState, AppendedRecords, Partition, Waiter};
 use ottla_wire::error_code::ErrorCode;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -176,6 +177,9 @@ struct Watched {
     answer: bool,
 }
 
+/// See [`Shard::post`].
+type Posted<C> = Box<dyn FnOnce(&mut C, Now, &mut <C as Coordinator>::Effects) + Send>;
+
 /// See the module.
 pub struct Shard<C: Coordinator> {
     partition: Arc<Partition>,
@@ -184,6 +188,7 @@ pub struct Shard<C: Coordinator> {
     commit_timeout: Duration,
     regularly: Vec<Regularly<C>>,
     state: Lock<State<C>>,
+    posted: Mutex<Vec<Posted<C>>>,
     /// Something for the task: a first append in flight, an earlier timer, the end.
     changed: Notify,
 }
@@ -214,6 +219,7 @@ impl<C: Coordinator> Shard<C> {
                 beside,
             }),
             partition,
+            posted: Mutex::default(),
             changed: Notify::new(),
         })
     }
@@ -227,12 +233,31 @@ impl<C: Coordinator> Shard<C> {
         Now { monotonic_ms: self.clock.monotonic_ms(), wall_ms: Clock::wall_ms() }
     }
 
+    /// Tells the machine about new metadata without waiting for its lock: one busy shard must not keep the whole node from applying
+    /// metadata. The machine hears of it before any later request or question, also while its log is being read.
+    pub fn post(&self, news: impl FnOnce(&mut C, Now, &mut C::Effects) + Send + 'static) {
+        self.posted.lock().push(Box::new(news));
+        self.changed.notify_one();
+    }
+
+    /// The state, after the machine has heard all that was posted.
+    fn current(self: &Arc<Self>) -> MutexGuard<'_, State<C>> {
+        let mut state = self.state.lock();
+        let posted = std::mem::take(&mut *self.posted.lock());
+        for news in posted {
+            let mut effects = C::Effects::default();
+            news(state.term.machine(), self.now(), &mut effects);
+            self.execute(&mut state, effects);
+        }
+        state
+    }
+
     /// Begins a request. Its reply comes by the channel, which is closed without one when leadership is lost.
     pub fn request(
         self: &Arc<Self>,
         act: impl FnOnce(&mut C, &mut C::Beside, Now, RequestToken, &mut C::Effects),
     ) -> Result<oneshot::Receiver<C::Reply>, ErrorCode> {
-        let mut state = self.state.lock();
+        let mut state = self.current();
         state.term.check()?;
         if state.in_flight.len() >= APPENDS_IN_FLIGHT_MAX || state.bytes_in_flight >= BYTES_IN_FLIGHT_MAX {
             return Err(ErrorCode::CoordinatorNotAvailable);
@@ -246,13 +271,13 @@ impl<C: Coordinator> Shard<C> {
     }
 
     /// Answers a question.
-    pub fn query<T>(&self, read: impl FnOnce(&C) -> Result<T, ErrorCode>) -> Result<T, ErrorCode> {
-        self.state.lock().term.answer(read)
+    pub fn query<T>(self: &Arc<Self>, read: impl FnOnce(&C) -> Result<T, ErrorCode>) -> Result<T, ErrorCode> {
+        self.current().term.answer(read)
     }
 
     /// Tells the machine something that is no request, if it serves any.
     pub fn tell(self: &Arc<Self>, act: impl FnOnce(&mut C, Now, &mut C::Effects)) {
-        let mut state = self.state.lock();
+        let mut state = self.current();
         if state.term.check().is_ok() {
             let mut effects = C::Effects::default();
             act(state.term.machine(), self.now(), &mut effects);
@@ -285,7 +310,7 @@ impl<C: Coordinator> Shard<C> {
 
     /// Whatever is committed counts from now on.
     pub fn settle_now(self: &Arc<Self>) {
-        let mut state = self.state.lock();
+        let mut state = self.current();
         if state.term.check().is_ok() {
             let mut effects = C::Effects::default();
             self.settle(&mut state, &mut effects);
@@ -407,10 +432,10 @@ impl<C: Coordinator> Shard<C> {
     /// Reads the partition and takes up the lead; false: the leadership is over.
     async fn load(self: &Arc<Self>) -> bool {
         let empty = || self.state.lock().term.machine().emptied();
-        let is_resigned = || self.state.lock().term.is_resigned();
+        let is_resigned = || self.current().term.is_resigned();
         let loaded = load_machine(&self.partition, self.leader_epoch, empty, is_resigned).await;
         let Some(mut machine) = loaded else { return false };
-        let mut state = self.state.lock();
+        let mut state = self.current();
         machine.take_settings(state.term.machine());
         if !state.term.serve(machine) {
             return false;
@@ -433,7 +458,7 @@ impl<C: Coordinator> Shard<C> {
                 () = sleep_until(deadline) => {}
                 () = self.changed.notified() => {}
             }
-            let mut state = self.state.lock();
+            let mut state = self.current();
             if state.term.is_resigned() {
                 return;
             }

@@ -1,18 +1,20 @@
 //! Applies a new metadata image to the replicas of this broker: creates, changes, removes or sets them aside.
 //!
-//! Only one task does this, the one that follows the metadata log, and in the order of that log.
+//! Only one task does this, the one that follows the metadata log, and in the order of that log. If an image creates or deletes very many
+//! replicas, it leaves most of the work on disk to `backlog`.
 
 use std::cell::LazyCell;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use ottla_log::Log;
-use ottla_metadata::config;
 use ottla_metadata::image::{MetadataDelta, MetadataImage, PartitionImage, TopicImage};
+use ottla_metadata::{config, internal_topics};
 use ottla_proto::metadata::ResourceType;
 use ottla_replica::on_disk::Fate;
 use uuid::Uuid;
 
+use super::backlog::AT_ONCE_MAX;
 use super::directories::{CORDONED, Damaged, Directories, Loaded, Renamed};
 use super::loading::open_cut;
 use super::manager::{ReplicaManager, TopicReplicas};
@@ -36,15 +38,16 @@ impl ReplicaManager {
             // Before anything is made: a stray may lie where a new replica of the same name is to be.
             self.sort_out_found(new, &mut renamed);
         }
-        for id in &changes.removed_topics {
-            self.remove_topic(*id, &mut renamed);
-        }
+        self.remove_topics(&changes.removed_topics, &mut renamed);
         // Before new replicas take these names: a crash must not bring an old one back in the place of a new one.
         self.directories.finish_renaming(&self.shared, &mut renamed);
-        for id in &changes.changed_topics {
-            if let Some(topic) = new.topic_by_id((*id).into()) {
-                self.apply_topic(new, *id, topic, changes.configs.is_some(), &mut renamed);
-            }
+        let mut topics: Vec<&TopicImage> =
+            changes.changed_topics.iter().filter_map(|id| new.topic_by_id((*id).into())).collect();
+        topics.sort_by_key(|topic| topic.partitions.len());
+        // The first image has to claim the logs that were found, and nobody is served before it.
+        let mut creations_left = if is_first { usize::MAX } else { AT_ONCE_MAX };
+        for topic in topics {
+            self.apply_topic(new, topic, changes.configs.is_some(), &mut creations_left, &mut renamed);
         }
         // These have moved to other brokers. Their partitions still exist, so only a later image can use their names.
         self.directories.finish_renaming(&self.shared, &mut renamed);
@@ -75,34 +78,50 @@ impl ReplicaManager {
     fn apply_topic(
         &self,
         image: &MetadataImage,
-        id: Uuid,
         topic: &TopicImage,
         configs_changed: bool,
+        creations_left: &mut usize,
         renamed: &mut Renamed,
     ) {
+        let id = topic.id.0;
         let known = self.topic_by_id(id);
         let own = self.shared.options.broker_id;
         let mut partitions = known.as_ref().map_or_else(HashMap::new, |known| known.partitions.clone());
         let rules = LazyCell::new(|| self.rules(image, &topic.name, known.as_deref(), configs_changed));
-        let mut assigned = Vec::new();
+        let may_wait = !internal_topics::is_needed_by_cluster(&topic.name);
+        // Deleted replicas may still have the names of its directories.
+        let is_in_backlog = self.backlog.lock().has(&topic.name);
+        let (mut assigned, mut waiting) = (Vec::new(), BTreeSet::new());
         for (index, partition) in (0i32..).zip(&topic.partitions) {
             let is_here = partition.replicas.iter().any(|replica| replica.0 == own);
             if !is_here {
-                if let Some(removed) = partitions.remove(&index) {
-                    Self::delete(&removed, renamed);
+                if let Some(moved) = partitions.remove(&index) {
+                    Self::delete(&topic.name, moved.id(), moved.remove(), renamed);
                 }
                 continue;
+            }
+            if may_wait && !partitions.contains_key(&index) {
+                if is_in_backlog || *creations_left == 0 {
+                    waiting.insert(index);
+                    continue;
+                }
+                *creations_left -= 1;
             }
             let replica = partitions
                 .entry(index)
                 .or_insert_with(|| self.create(id, &topic.name, index, &rules, partition));
             assigned.push((Arc::clone(replica), partition));
         }
+        if !waiting.is_empty() {
+            self.backlog.lock().add(&topic.name, None);
+            self.backlog_grew.notify_one();
+        }
         let topic_replicas = Arc::new(TopicReplicas {
             id,
             name: Arc::clone(&topic.name),
             partition_count: topic.partitions.len(),
             partitions,
+            waiting,
         });
         // Findable before it has a role: the role's effects (fetchers, proposals) look it up.
         {
@@ -115,6 +134,36 @@ impl ReplicaManager {
             replica.assign_as(partition, &rules);
             self.tell_log_if_asked(image, &replica, partition);
         }
+    }
+
+    /// Creates up to `count_max` replicas of a topic that wait in the backlog, and returns how many. The caller holds `applying`.
+    pub(super) fn create_waiting(&self, name: &str, count_max: usize) -> usize {
+        let Some(known) = self.topic_by_name(name).filter(|known| !known.waiting.is_empty()) else {
+            return 0;
+        };
+        let (image, id) = (self.image(), known.id);
+        let rules = self.rules(&image, name, Some(&known), false);
+        let create = |index: &i32| {
+            let partition = image.partition(id.into(), *index)?;
+            Some((self.create(id, &known.name, *index, &rules, partition), partition))
+        };
+        let created: Vec<_> = known.waiting.iter().take(count_max).filter_map(create).collect();
+        // Otherwise each turn would copy the list of all its replicas.
+        drop(known);
+        if let Some(topic) = self.topics.write().by_id.get_mut(&id) {
+            let topic = Arc::make_mut(topic);
+            for (replica, _) in &created {
+                topic.waiting.remove(&replica.index());
+                topic.partitions.insert(replica.index(), Arc::clone(replica));
+            }
+        }
+        for (replica, partition) in &created {
+            replica.assign_as(partition, &rules);
+            self.tell_log_if_asked(&image, replica, partition);
+        }
+        // No new image makes the broker report their directories.
+        self.shared.placement_changed.notify_one();
+        created.len()
     }
 
     fn rules(
@@ -269,37 +318,54 @@ impl ReplicaManager {
         for topic in topics {
             let rules =
                 Arc::new(Rules::of(image, &self.properties, self.shared.options.broker_id, &topic.name));
+            // The partitions share their rules, which can have long lists. So we compare them once.
+            let mut compared = (Arc::clone(&rules), true);
             for partition in topic.partitions.values() {
-                if *partition.rules() != *rules {
+                let old = partition.rules();
+                if !Arc::ptr_eq(&old, &compared.0) {
+                    let is_same = *old == *rules;
+                    compared = (old, is_same);
+                }
+                if !compared.1 {
                     partition.set_rules(&rules);
                 }
             }
         }
     }
 
-    fn remove_topic(&self, id: Uuid, renamed: &mut Renamed) {
-        let removed = {
-            let mut topics = self.topics.write();
-            let removed = topics.by_id.remove(&id);
-            if let Some(topic) = &removed
-                && topics.by_name.get(&topic.name) == Some(&id)
+    fn remove_topics(&self, ids: &[Uuid], renamed: &mut Renamed) {
+        let mut topics: Vec<_> = ids.iter().filter_map(|id| self.take_topic(*id)).collect();
+        topics.sort_by_key(|topic| topic.partitions.len());
+        for (count, partition) in topics.iter().flat_map(|topic| topic.partitions.values()).enumerate() {
+            let (topic, id, removed) = (partition.topic(), partition.id(), partition.remove());
+            if count >= AT_ONCE_MAX
+                && !internal_topics::is_needed_by_cluster(topic)
+                && self.backlog.lock().has_room()
             {
-                topics.by_name.remove(&topic.name);
+                self.backlog.lock().add(topic, Some((id, removed)));
+                self.backlog_grew.notify_one();
+            } else {
+                Self::delete(topic, id, removed, renamed);
             }
-            removed
-        };
-        for partition in removed.iter().flat_map(|topic| topic.partitions.values()) {
-            Self::delete(partition, renamed);
         }
     }
 
+    fn take_topic(&self, id: Uuid) -> Option<Arc<TopicReplicas>> {
+        let mut topics = self.topics.write();
+        let topic = topics.by_id.remove(&id)?;
+        if topics.by_name.get(&topic.name) == Some(&id) {
+            topics.by_name.remove(&topic.name);
+        }
+        Some(topic)
+    }
+
     /// The replica goes: its directory is renamed at once and removed after `log.segment.delete.delay.ms`.
-    fn delete(partition: &Partition, renamed: &mut Renamed) {
-        let Removed { log, log_dir, leaving } = partition.remove();
+    pub(super) fn delete(topic: &str, id: PartitionId, removed: Removed, renamed: &mut Renamed) {
+        let Removed { log, log_dir, leaving } = removed;
         let log = log.map(|log| *log);
-        Directories::delete(partition.topic(), partition.id(), log, &log_dir, renamed);
+        Directories::delete(topic, id, log, &log_dir, renamed);
         if let Some((log, log_dir)) = leaving {
-            Directories::delete(partition.topic(), partition.id(), Some(*log), &log_dir, renamed);
+            Directories::delete(topic, id, Some(*log), &log_dir, renamed);
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Most accesses only read; a request looks up each topic once. `image_changes` applies new metadata images.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -15,8 +15,10 @@ use ottla_replica::RemovedBrokers;
 use ottla_replica::fetch_session::TopicKey;
 use ottla_wire::error_code::ErrorCode;
 use parking_lot::{Mutex, RwLock};
+use tokio::sync::Notify;
 use uuid::Uuid;
 
+use super::backlog::Backlog;
 use super::directories::{Directories, Loaded, OpenError};
 use super::loading::FoundLogs;
 use super::options::ReplicaOptions;
@@ -30,13 +32,15 @@ use super::unmade::Attempt;
 const RACK_AWARE_SELECTOR: &str = "RackAwareReplicaSelector";
 
 /// The partitions of one topic that have a replica here.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct TopicReplicas {
     pub(super) id: Uuid,
     pub(super) name: Arc<str>,
     /// How many partitions the topic has in the cluster.
     pub(super) partition_count: usize,
     pub(super) partitions: HashMap<i32, Arc<Partition>>,
+    /// Replicas that belong here and are not created yet; see `backlog`.
+    pub(super) waiting: BTreeSet<i32>,
 }
 
 impl TopicReplicas {
@@ -51,7 +55,7 @@ impl TopicReplicas {
     }
 
     /// The replica of a partition: `UNKNOWN_TOPIC_OR_PARTITION` when the topic has no such partition,
-    /// `NOT_LEADER_OR_FOLLOWER` when other brokers have it.
+    /// `NOT_LEADER_OR_FOLLOWER` when other brokers have it, or this one has not created it yet.
     pub fn partition(&self, index: i32) -> Result<Arc<Partition>, ErrorCode> {
         match self.partitions.get(&index) {
             Some(partition) => Ok(Arc::clone(partition)),
@@ -86,6 +90,9 @@ pub struct ReplicaManager {
     pub(super) found: Mutex<FoundLogs>,
     /// Replicas that are offline and may come back.
     pub(super) unmade: Mutex<HashMap<PartitionId, Attempt>>,
+    /// Only changes under `applying`.
+    pub(super) backlog: Mutex<Backlog>,
+    pub(super) backlog_grew: Notify,
     /// Static properties of this node that topics take defaults from, by Kafka's names.
     pub(super) properties: Arc<BTreeMap<String, String>>,
     /// `replica.selector.class` is the one that sends consumers to replicas of their rack.
@@ -127,6 +134,8 @@ impl ReplicaManager {
             directories,
             found: Mutex::new(found),
             unmade: Mutex::default(),
+            backlog: Mutex::default(),
+            backlog_grew: Notify::new(),
             properties,
             selects_by_rack,
             applying: Mutex::new(false),
@@ -172,12 +181,22 @@ impl ReplicaManager {
     }
 
     /// A partition as a fetch names it.
-    pub fn find(&self, topic: &TopicKey, index: i32) -> Result<Arc<Partition>, ErrorCode> {
-        match topic {
+    pub fn find(
+        &self,
+        topic: &TopicKey,
+        index: i32,
+        replica: Option<FetchingReplica>,
+    ) -> Result<Arc<Partition>, ErrorCode> {
+        let topic = match topic {
             TopicKey::Id(id) => self.topic_by_id(Uuid::from_u128(*id)).ok_or(ErrorCode::UnknownTopicId),
             TopicKey::Name(name) => self.topic_by_name(name).ok_or(ErrorCode::UnknownTopicOrPartition),
-        }?
-        .partition(index)
+        }?;
+        // A new leader takes NOT_LEADER_OR_FOLLOWER as a promise that this broker will not lead in an earlier epoch
+        // (`replication/predecessors.rs`). A replica that waits may still get that role from an old image.
+        if replica.is_some() && topic.waiting.contains(&index) {
+            return Err(ErrorCode::UnknownLeaderEpoch);
+        }
+        topic.partition(index)
     }
 
     /// A partition's leader and its epoch by the newest image, which replicas see before anybody is told that one of them leads
@@ -273,6 +292,7 @@ impl ReplicaManager {
     /// Gives up leadership of nothing, but syncs and closes all logs and writes the clean-shutdown marker, so that the next
     /// start reads no segment. To be called last, when no request is served any more. Blocks.
     pub fn close(&self) {
+        self.close_backlog();
         // What no image has claimed yet is closed too.
         let mut open = std::mem::take(&mut *self.found.lock()).into_all();
         for partition in self.partitions() {

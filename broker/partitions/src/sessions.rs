@@ -416,7 +416,7 @@ fn look_at(
     let (index, asked_request) = (asked.key.index, asked.request);
     let partition = match inner.partitions.get(&slot) {
         Some(known) if !known.is_deleted() => Arc::clone(known),
-        _ => match manager.find(&asked.key.topic, index) {
+        _ => match manager.find(&asked.key.topic, index, request.replica) {
             Ok(partition) => {
                 if inner.is_registered && !inner.is_closed {
                     partition.add_interest(&shell.interest, slot);

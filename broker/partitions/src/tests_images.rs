@@ -7,14 +7,20 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use ottla_link::{Clock, Grant};
 use ottla_metadata::image::{LogIndex, MetadataDelta, MetadataImage};
+use ottla_metadata::internal_topics::CONSUMER_OFFSETS;
 use ottla_proto::metadata::metadata_record::Record;
 use ottla_proto::metadata::{
-    ConfigRecord, MetadataRecord, PartitionRecord, ResourceType, UnregisterBrokerRecord,
+    ConfigRecord, MetadataRecord, PartitionRecord, RemoveTopicRecord, ResourceType, TopicRecord,
+    UnregisterBrokerRecord,
 };
+use ottla_replica::fetch_session::TopicKey;
 use ottla_replica::{Assignment, Input, Rivals};
 use ottla_test_images::{TOPIC, image, image_of, partition_record};
+use ottla_wire::error_code::ErrorCode;
 use ottla_wire::records::{BatchBuilder, BatchOptions};
+use uuid::Uuid;
 
+use super::backlog::AT_ONCE_MAX;
 use super::*;
 
 /// Broker 1 with one partition, and what the cluster decides.
@@ -58,6 +64,35 @@ impl Node {
         }
         self.manager.apply_image(&Arc::new(image), Some(&news));
     }
+
+    fn replicas_of(&self, topic: &str) -> usize {
+        self.manager.topic_by_name(topic).map_or(0, |topic| topic.partitions().count())
+    }
+
+    /// Directories that have the name of one of the topic's partitions.
+    fn directories_of(&self, topic: &str) -> usize {
+        let entries = std::fs::read_dir(self.manager.directories().all()[0].path()).unwrap();
+        let names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
+        names.filter(|name| name.rsplit_once('-').is_some_and(|(start, _)| start == topic)).count()
+    }
+}
+
+fn id_bytes(id: u128) -> Bytes {
+    Uuid::from_u128(id).as_bytes().to_vec().into()
+}
+
+/// A topic that broker 1 leads.
+fn new_topic(id: u128, name: &str, partitions: usize) -> Vec<Record> {
+    let topic = Record::Topic(TopicRecord { topic_id: id_bytes(id), name: name.to_owned() });
+    let partition = |partition| {
+        let record = partition_record(1, (0, 0), &[1]);
+        Record::Partition(PartitionRecord { topic_id: id_bytes(id), partition, ..record })
+    };
+    std::iter::once(topic).chain((0..).take(partitions).map(partition)).collect()
+}
+
+fn removal(id: u128) -> Record {
+    Record::RemoveTopic(RemoveTopicRecord { topic_id: id_bytes(id) })
 }
 
 fn minimum(count: usize) -> Record {
@@ -163,6 +198,59 @@ fn replicas_that_go_together_share_one_sync_of_their_log_directory() {
     node.manager.apply_image(&image_of(8, 1, 20, 1, (0, 0), &[1]), None);
     assert_eq!(syncs_and_removals(), (1, 10));
     assert_eq!(node.append().base_offset, 0, "the new topic of the same name is empty");
+}
+
+#[test]
+fn an_image_with_many_new_replicas_leaves_those_of_large_topics_for_later() {
+    let node = Node::new(&image(1, 1, 1, (5, 0), &[1]));
+    let counts = || ["large", "larger", "small", CONSUMER_OFFSETS].map(|topic| node.replicas_of(topic));
+    let topics = [
+        new_topic(20, "larger", AT_ONCE_MAX + 2),
+        new_topic(21, "large", AT_ONCE_MAX + 1),
+        new_topic(22, "small", 3),
+    ];
+    node.hears(topics.concat());
+    assert_eq!(counts(), [AT_ONCE_MAX - 3, 0, 3, 0]);
+    let find = |replica| node.manager.find(&TopicKey::Id(20), 0, replica).map(|replica| replica.is_leader());
+    assert_eq!(find(None), Err(ErrorCode::NotLeaderOrFollower));
+    let successor = FetchingReplica { broker_id: 2, broker_epoch: 20 };
+    assert_eq!(find(Some(successor)), Err(ErrorCode::UnknownLeaderEpoch), "it may lead yet");
+
+    let other_leader = PartitionRecord { topic_id: id_bytes(20), ..partition_record(2, (1, 1), &[1, 2]) };
+    node.hears([vec![Record::Partition(other_leader)], new_topic(23, CONSUMER_OFFSETS, 5)].concat());
+    assert_eq!(counts(), [AT_ONCE_MAX - 3, 0, 3, 5], "later images do not take on the backlog");
+    assert!(node.manager.work_on_backlog());
+    assert_eq!(counts(), [AT_ONCE_MAX + 1, 100, 3, 5], "topics take turns");
+    assert_eq!(find(None), Ok(false), "it has the role of the newest image");
+    assert!(node.manager.by_name("larger", 1).unwrap().is_leader());
+
+    node.hears(vec![removal(20)]);
+    while node.manager.work_on_backlog() {}
+    assert_eq!(node.directories_of("larger"), 0, "what was deleted meanwhile is not created");
+}
+
+#[test]
+fn a_new_topic_waits_until_a_large_deleted_one_has_given_up_its_name() {
+    let node = Node::new(&image(1, i32::try_from(AT_ONCE_MAX).unwrap() + 150, 1, (5, 0), &[1]));
+    node.append();
+    let old = node.partition();
+    node.hears([vec![removal(7)], new_topic(8, TOPIC, 2)].concat());
+    assert!(old.is_deleted());
+    for left in [150, 50, 0] {
+        assert_eq!((node.directories_of(TOPIC), node.replicas_of(TOPIC)), (left, 0));
+        assert!(node.manager.work_on_backlog());
+    }
+    assert_eq!((node.directories_of(TOPIC), node.append().base_offset), (2, 0));
+    assert_eq!(node.manager.directories().take_due(u64::MAX).len(), AT_ONCE_MAX + 150);
+}
+
+#[test]
+fn a_broker_that_stops_renames_the_deleted_replicas_that_still_wait() {
+    let node = Node::new(&image(1, i32::try_from(AT_ONCE_MAX).unwrap() + 1, 1, (5, 0), &[1]));
+    node.hears(vec![removal(7)]);
+    assert_eq!(node.directories_of(TOPIC), 1);
+    node.manager.close();
+    assert_eq!(node.directories_of(TOPIC), 0);
 }
 
 /// One request can search gigabytes, and other clients wait for their turn.

@@ -1,7 +1,7 @@
 //! Throttles replication while partitions move (KIP-73): how fast a leader sends and a follower receives records of the
 //! partitions in `leader.replication.throttled.replicas` and `follower.replication.throttled.replicas`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_link::Throttle;
@@ -16,8 +16,8 @@ pub enum ThrottledReplicas {
     None,
     /// `*`.
     All,
-    /// These partitions.
-    Partitions(Vec<i32>),
+    /// These partitions. There can be thousands, and each fetch of a follower looks its own up.
+    Partitions(BTreeSet<i32>),
 }
 
 impl ThrottledReplicas {
@@ -30,7 +30,7 @@ impl ThrottledReplicas {
             let (partition, broker) = item.trim().split_once(':')?;
             (broker.trim().parse::<i32>().ok()? == broker_id).then(|| partition.trim().parse().ok())?
         };
-        let partitions: Vec<i32> = text.split(',').filter_map(of_this).collect();
+        let partitions: BTreeSet<i32> = text.split(',').filter_map(of_this).collect();
         if partitions.is_empty() { Self::None } else { Self::Partitions(partitions) }
     }
 
@@ -98,5 +98,11 @@ mod tests {
         let some = ThrottledReplicas::parse("0:1, 1:2,2:1", 1);
         assert_eq!([0, 1, 2, 3].map(|index| some.contains(index)), [true, false, true, false]);
         assert_eq!(ThrottledReplicas::parse("0:2,x:1,3", 1), ThrottledReplicas::None);
+    }
+
+    #[test]
+    fn a_partition_that_is_named_again_is_kept_once() {
+        let repeated = ThrottledReplicas::parse(&"2:1,0:1,".repeat(1_000), 1);
+        assert_eq!(repeated, ThrottledReplicas::parse("0:1,2:1", 1));
     }
 }

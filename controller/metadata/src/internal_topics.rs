@@ -21,7 +21,7 @@ pub fn is_internal(name: &str) -> bool {
 }
 
 /// Whether groups, transactions or the schema registry need a topic. They must get it, whatever other topics users have created.
-pub(crate) fn is_needed_by_cluster(name: &str) -> bool {
+pub fn is_needed_by_cluster(name: &str) -> bool {
     is_internal(name) || name == SCHEMAS
 }
 

@@ -37,6 +37,13 @@ pub fn validate(name: &str) -> Result<(), TopicNameError> {
     }
 }
 
+/// How many partitions a topic with this name can have. Their directories are named `<topic>-<index>`, and file systems allow 255 bytes.
+pub fn partitions_max(name: &str) -> usize {
+    const DIRECTORY_NAME_BYTES_MAX: usize = 255;
+    let digits = DIRECTORY_NAME_BYTES_MAX.saturating_sub(name.len() + "-".len());
+    10_usize.saturating_pow(u32::try_from(digits).unwrap_or(u32::MAX))
+}
+
 /// A name as metrics show it, where `.` and `_` are the same: two topics may not share one.
 pub fn collision_key(name: &str) -> String {
     name.replace('.', "_")

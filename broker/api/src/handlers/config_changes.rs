@@ -32,6 +32,8 @@ const DELETE: i8 = 1;
 /// What is said of a resource that a request names more than once.
 const REPEATED: &str = "the resource appears in the request more than once";
 
+const OVER_QUOTA: &str = "you have exceeded your controller_mutation_rate quota: try again later";
+
 /// Kafka's number of a broker's loggers.
 pub(super) const BROKER_LOGGER: i8 = 8;
 
@@ -114,20 +116,25 @@ pub(super) fn alter_and_answer<Response: Message>(
     mode: Mode,
     to_response: impl FnOnce(&mut dyn Iterator<Item = Altered>) -> Response + Send + 'static,
 ) -> Answer {
-    if let Err((code, message)) = check_resources(alterations.iter().map(|one| one.changes.len())) {
+    let mut throttle_time_ms = 0;
+    let (api_key, version) = (call.api_key, call.version);
+    let admitted = check_resources(alterations.iter().map(|one| one.changes.len())).and_then(|()| {
+        let charged = charge(&dispatcher.context, &call, &alterations, mode);
+        throttle_time_ms = charged.unwrap_or_else(|wait_ms| wait_ms);
+        charged.map_err(|_| (ErrorCode::ThrottlingQuotaExceeded, Text::from_static(OVER_QUOTA)))
+    });
+    if let Err((code, message)) = admitted {
         let mut refused = alterations.into_iter().map(|alteration| Altered {
             error_code: code.code(),
             error_message: Some(message.clone()),
             resource_type: alteration.resource_type,
             resource_name: alteration.resource_name,
         });
-        return call.ready(&to_response(&mut refused));
+        return tell_later(call.ready(&to_response(&mut refused)), api_key, version, throttle_time_ms);
     }
     let (context, requester) = (Arc::clone(&dispatcher.context), Requester::from(&call));
     let access = context.access(&call);
     let by = Arc::clone(&call.principal);
-    let throttle_time_ms = charge(&context, &call, &alterations, mode);
-    let (api_key, version) = (call.api_key, call.version);
     let answer = call.exclusive(async move {
         let outcomes = alter(&context, &requester, &access, &by, &alterations, mode).await;
         let mut altered = alterations.into_iter().zip(outcomes).map(|(alteration, outcome)| {
@@ -144,20 +151,22 @@ pub(super) fn alter_and_answer<Response: Message>(
     tell_later(answer, api_key, version, throttle_time_ms)
 }
 
-/// Counts the changes against the client's quota; gives how long the client is to be quiet, in milliseconds. Kafka's clients do not expect
-/// that a change of settings is refused because of a quota, so nothing is.
-fn charge(context: &BrokerContext, call: &Call, alterations: &[Alteration], mode: Mode) -> i32 {
-    if mode.validate_only {
-        return 0;
-    }
+/// Counts the changes against the client's quota; gives how long the client is to be quiet, in milliseconds. `Err`: they must be refused.
+fn charge(context: &BrokerContext, call: &Call, alterations: &[Alteration], mode: Mode) -> Result<i32, i32> {
+    let image = context.image.current();
     let count = |alteration: &Alteration| {
-        let settings = alteration.changes.iter().map(|change| (&*change.name, change.value.as_deref()));
-        changes::of_settings(&alteration.resource_name, settings)
+        let settings = alteration
+            .changes
+            .iter()
+            .map(|change| (&*change.name, i32::from(change.operation), change.value.as_deref()));
+        changes::of_settings(&image, (alteration.resource_type.into(), &alteration.resource_name), settings)
     };
     let stored = alterations.iter().filter(|alteration| alteration.resource_type != BROKER_LOGGER);
-    let mut mutations = context.quotas.mutations(&call.principal, call.client_name(), false);
-    mutations.try_take(stored.map(count).fold(0, u32::saturating_add));
-    mutations.throttle_time_ms()
+    let changes = stored.map(count).fold(0, u32::saturating_add);
+    if mode.validate_only || changes == 0 {
+        return Ok(0);
+    }
+    context.quotas.count_settings(&call.principal, call.client_name(), changes)
 }
 
 /// The type and name of a resource, which identify it.

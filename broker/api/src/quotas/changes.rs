@@ -7,6 +7,7 @@
 use ottla_metadata::image::{MetadataImage, TopicId, TopicImage};
 use ottla_proto::controller as proto;
 use ottla_proto::controller::command::Command;
+use ottla_proto::metadata::ResourceType;
 use uuid::Uuid;
 
 /// The settings of a resource count once more for so many bytes that all nodes get.
@@ -35,10 +36,21 @@ pub fn of_new_partitions(image: &MetadataImage, topic: &str, count: i32) -> u32 
     u32::try_from(count).unwrap_or(0).saturating_sub(of_deleted_topic(image.topic_by_name(topic)))
 }
 
-/// The settings of one resource, from their names and values. The record of each repeats the name of the resource.
-pub fn of_settings<'a>(resource: &str, settings: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> u32 {
-    let bytes: usize =
-        settings.map(|(name, value)| resource.len() + name.len() + value.map_or(0, str::len)).sum();
+/// The settings of one resource, from their names, operations and values. The record of each repeats the name of the resource. After
+/// a change to a list, it has the whole list.
+pub fn of_settings<'a>(
+    image: &MetadataImage,
+    (resource_type, resource): (i32, &str),
+    settings: impl Iterator<Item = (&'a str, i32, Option<&'a str>)>,
+) -> u32 {
+    use proto::ConfigOperation::{Append, Subtract};
+    let stored = ResourceType::try_from(resource_type).ok().and_then(|kind| image.config(kind, resource));
+    let bytes_of = |(name, operation, value): (&str, i32, Option<&str>)| {
+        let is_relative = matches!(proto::ConfigOperation::try_from(operation), Ok(Append | Subtract));
+        let list = stored.filter(|_| is_relative).and_then(|stored| stored.get(name));
+        resource.len() + name.len() + value.map_or(0, str::len) + list.map_or(0, String::len)
+    };
+    let bytes = settings.map(bytes_of).fold(0, usize::saturating_add);
     number(1 + bytes / SETTINGS_BYTES_PER_CHANGE)
 }
 
@@ -63,9 +75,11 @@ pub fn of_command(command: &Command, image: &MetadataImage, default_partitions: 
             sum(&mut command.topics.iter().map(|topic| of_new_partitions(image, &topic.name, topic.count)))
         }
         Command::AlterConfigs(command) => sum(&mut command.resources.iter().map(|resource| {
-            let settings =
-                resource.changes.iter().map(|change| (change.name.as_str(), change.value.as_deref()));
-            of_settings(&resource.resource_name, settings)
+            let settings = resource
+                .changes
+                .iter()
+                .map(|change| (change.name.as_str(), change.operation, change.value.as_deref()));
+            of_settings(image, (resource.resource_type, &resource.resource_name), settings)
         })),
         Command::CreateDelegationToken(_)
         | Command::RenewDelegationToken(_)
@@ -92,6 +106,9 @@ pub fn of_command(command: &Command, image: &MetadataImage, default_partitions: 
 
 #[cfg(test)]
 mod tests {
+    use ottla_metadata::image::LogIndex;
+    use ottla_proto::metadata::metadata_record::Record;
+    use ottla_proto::metadata::{ConfigRecord, MetadataRecord};
     use ottla_test_images::{TOPIC, image};
 
     use super::*;
@@ -127,8 +144,30 @@ mod tests {
 
     #[test]
     fn settings_count_with_the_bytes_of_their_records() {
-        let settings = || std::iter::repeat_n(("name", Some("value")), 20);
-        assert_eq!(of_settings("orders", settings()), 1);
-        assert_eq!(of_settings(&"g".repeat(8_192), settings()), 11);
+        let settings = || std::iter::repeat_n(("name", 0, Some("value")), 20);
+        let count = |name: &str| of_settings(&MetadataImage::default(), (0, name), settings());
+        assert_eq!((count("orders"), count(&"g".repeat(8_192))), (1, 11));
+    }
+
+    #[test]
+    fn a_change_to_a_list_counts_with_the_whole_list() {
+        use proto::ConfigOperation::{Append, Delete, Set, Subtract};
+        let (resource_type, name) = (ResourceType::Topic.into(), "leader.replication.throttled.replicas");
+        let record = Record::Config(ConfigRecord {
+            resource_type,
+            resource_name: TOPIC.to_owned(),
+            name: name.to_owned(),
+            value: Some("0:1,".repeat(1 << 18)),
+        });
+        let records = [MetadataRecord { record: Some(record) }];
+        let image = image(1, 1, 1, (5, 0), &[1, 2]).apply(LogIndex(100), &records).unwrap().0;
+        let count = |operation: proto::ConfigOperation| {
+            of_settings(
+                &image,
+                (resource_type, TOPIC),
+                std::iter::once((name, operation.into(), Some("1:1"))),
+            )
+        };
+        assert_eq!([Append, Subtract, Set, Delete].map(count), [65, 65, 1, 1]);
     }
 }

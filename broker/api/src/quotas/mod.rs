@@ -48,6 +48,9 @@ const DEBT_MAX: f64 = 6.0;
 const OVERDRAFT_MAX: f64 = 3.0;
 /// Changes in old versions of requests are refused too if the client would have to wait longer than this for the earlier ones.
 const MUTATION_DEBT_MS_MAX: i32 = 60_000;
+/// With a larger debt, a client can still make so many changes to settings per second: it may want to configure the large topic that it
+/// has just created.
+const SETTINGS_IN_DEBT_PER_SECOND: f64 = 1.0;
 /// What is remembered of a debt of time or connections, whose pauses are short.
 const SHORT_DEBT_MAX: f64 = 1.0;
 
@@ -215,6 +218,24 @@ impl Quotas {
         }
     }
 
+    /// Counts changes to settings through the Kafka protocol, and returns how long the client must be quiet, in milliseconds. `Err`: they
+    /// must be refused. Kafka's clients do not try these requests again, so that happens only to one that keeps going despite a large debt.
+    pub fn count_settings(
+        self: &Arc<Self>,
+        principal: &Principal,
+        client_id: &str,
+        changes: u32,
+    ) -> Result<i32, i32> {
+        let mut mutations = self.mutations(principal, client_id, false);
+        let is_few = |rate: &mut Rate, _: f64, now_ms: u64, windows: Windows| {
+            rate.try_charge(f64::from(changes), SETTINGS_IN_DEBT_PER_SECOND, now_ms, windows)
+        };
+        let is_admitted = mutations.try_take(changes)
+            || self.with_rate(QuotaKind::ControllerMutation, principal, client_id, is_few) == 0
+                && mutations.take_up_to(changes, i32::MAX);
+        if is_admitted { Ok(mutations.throttle_time_ms()) } else { Err(mutations.throttle_time_ms()) }
+    }
+
     /// Counts a new connection of an address; `false`: it is one too many.
     pub fn admits_connection(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();
@@ -241,6 +262,10 @@ pub struct Mutations {
 impl Mutations {
     /// Counts changes that belong together; `false`: they must be refused with THROTTLING_QUOTA_EXCEEDED.
     pub fn try_take(&mut self, changes: u32) -> bool {
+        self.take_up_to(changes, if self.strict { 0 } else { MUTATION_DEBT_MS_MAX })
+    }
+
+    fn take_up_to(&mut self, changes: u32, debt_ms_max: i32) -> bool {
         let Some((limit, sharers)) = &self.limit else { return true };
         let (now_ms, windows) = (self.quotas.now_ms(), self.quotas.windows.controller);
         let mut buckets = self.quotas.buckets.lock();
@@ -249,7 +274,7 @@ impl Mutations {
         let key = (kind, sharers.clone());
         let bucket = buckets.entry(key, || (kind, Arc::clone(&self.user)), now_ms, is_idle);
         self.throttle_time_ms = bucket.throttle_time_ms(*limit, now_ms, windows);
-        if self.throttle_time_ms > if self.strict { 0 } else { MUTATION_DEBT_MS_MAX } {
+        if self.throttle_time_ms > debt_ms_max {
             return false;
         }
         bucket.take(f64::from(changes), *limit, now_ms, windows);
@@ -360,6 +385,17 @@ mod tests {
         assert!(quotas.count_produced(&u, "c", 1, false).is_ok());
         let quotas = limited(&[("user", Some("u"))], "controller_mutation_rate", 1.0);
         assert_eq!((0..100).filter(|_| quotas.mutations(&u, "c", false).try_take(20)).count(), 4);
+    }
+
+    #[test]
+    fn a_client_with_a_large_debt_can_change_only_a_few_settings() {
+        let quotas = limited(&[("user", Some("u"))], "controller_mutation_rate", 10.0);
+        let u = Principal::user("u");
+        assert!(quotas.mutations(&u, "c", true).try_take(30_000));
+        let admitted = (0..1_000).filter(|_| quotas.count_settings(&u, "c", 1).is_ok()).count();
+        assert!((9..100).contains(&admitted), "{admitted}");
+        assert!(quotas.count_settings(&u, "c", 100).is_err_and(|wait_ms| wait_ms > MUTATION_DEBT_MS_MAX));
+        assert_eq!(quotas.count_settings(&Principal::user("v"), "c", 100), Ok(0));
     }
 
     #[test]

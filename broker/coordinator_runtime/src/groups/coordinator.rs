@@ -8,9 +8,11 @@ use ottla_coordinator::group::{
     Append, Command, CoordinatorRecord, Effects, GroupCoordinator, Now, Reply, RequestToken, Ticket,
 };
 use ottla_link::Clock;
+use ottla_link::control_runtime::aside;
 use ottla_partitions::Partition;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::GroupOptions;
@@ -176,13 +178,22 @@ impl Shard<GroupCoordinator> {
     }
 
     /// The cluster has changed. Where the changes were not told one by one, offsets of whatever is gone are looked for.
-    pub(super) fn set_view(self: &Arc<Self>, view: &ClusterView, look_for_gone: bool) {
-        self.set(|machine| {
-            machine.set_topics(Arc::clone(&view.topics));
-            machine.set_overrides(Arc::clone(&view.overrides));
+    pub(super) fn set_view(&self, view: &Arc<Mutex<ClusterView>>, look_for_gone: bool) {
+        // The machine takes the newest snapshot, so that old ones do not pile up while it is busy.
+        let view = Arc::clone(view);
+        self.post(move |machine, now, effects| {
+            let ClusterView { topics, overrides } = view.lock().clone();
+            machine.set_topics(topics);
+            machine.set_overrides(overrides);
+            if look_for_gone {
+                aside(|| machine.forget_gone(now, effects));
+            }
         });
-        if look_for_gone {
-            self.tell(GroupCoordinator::forget_gone);
-        }
+    }
+
+    /// The machine forgets the offsets of these topics. For that, it looks at all of its offsets.
+    pub(super) fn topics_deleted(&self, names: &Arc<[Text]>) {
+        let names = Arc::clone(names);
+        self.post(move |machine, now, effects| aside(|| machine.topics_deleted(now, &names, effects)));
     }
 }

@@ -77,7 +77,7 @@ pub struct GroupService {
     options: GroupOptions,
     replicas: Arc<ReplicaManager>,
     shards: Shards<GroupCoordinator>,
-    view: Mutex<ClusterView>,
+    view: Arc<Mutex<ClusterView>>,
     lag: lag::Lag,
     creations: TopicCreations,
     memory: Arc<ClientMemory>,
@@ -103,7 +103,7 @@ impl GroupService {
             options,
             replicas,
             shards: Shards::new(CONSUMER_OFFSETS, &tasks, &stopping),
-            view: Mutex::default(),
+            view: Arc::default(),
             lag: lag::Lag::default(),
             creations: TopicCreations::default(),
             tasks,
@@ -156,17 +156,19 @@ impl GroupService {
         };
         if is_changed {
             for shard in self.shards.all() {
-                shard.set_view(&view, delta.is_none());
+                shard.set_view(&self.view, delta.is_none());
             }
         }
         // A name may be gone and there again: only the change tells.
-        let deleted: Vec<Text> = delta
+        let deleted: Arc<[Text]> = delta
             .into_iter()
             .flat_map(|delta| &delta.deleted_topics)
             .map(|name| Text::from(&**name))
             .collect();
         if !deleted.is_empty() {
-            self.topics_deleted(&deleted);
+            for shard in self.shards.all() {
+                shard.topics_deleted(&deleted);
+            }
         }
         self.shards.follow(image, &self.replicas, |partition, leader_epoch| {
             Shard::new(partition, leader_epoch, &self.options, &view, &self.memory, &self.offsets_memory)
@@ -188,13 +190,6 @@ impl GroupService {
         let shard = self.shards.at(partition);
         if let Some(shard) = shard {
             shard.settle_now();
-        }
-    }
-
-    /// Offsets of deleted topics are forgotten.
-    pub fn topics_deleted(&self, names: &[Text]) {
-        for shard in self.shards.all() {
-            shard.tell(|machine, now, effects| machine.topics_deleted(now, names, effects));
         }
     }
 

@@ -145,7 +145,7 @@ async fn offsets_of_a_topic_that_is_gone_are_forgotten_even_if_nobody_heard_of_i
     node.replicas.apply_image(&image(1, 1, 1, (5, 1), &[1]), None);
     assert_eq!(node.commit(7).await, ErrorCode::None);
     let nothing = ClusterView::default();
-    node.shard.set_view(&nothing, true);
+    node.shard.set_view(&Arc::default(), true);
     node.eventually(|machine| committed(machine).is_none()).await;
     node.shard.resign();
     let partition = node.replicas.by_name(TOPIC, 0).unwrap();
@@ -156,6 +156,26 @@ async fn offsets_of_a_topic_that_is_gone_are_forgotten_even_if_nobody_heard_of_i
     let node = Node { shard: next, ..node };
     node.eventually(|machine| machine.list(&ottla_coordinator::group::GroupFilter::default()).is_ok()).await;
     assert_eq!(node.shard.query(|machine| Ok(committed(machine))), Ok(None));
+}
+
+/// All other metadata would wait too, and with it the lease of all coordinators on the node.
+#[tokio::test]
+async fn new_metadata_does_not_wait_for_a_busy_shard_and_counts_before_its_next_answer() {
+    let node = Node::start().await;
+    node.replicas.apply_image(&image(1, 1, 1, (5, 1), &[1]), None);
+    assert_eq!(node.commit(7).await, ErrorCode::None);
+    let (shard, (sender, told)) = (Arc::clone(&node.shard), std::sync::mpsc::channel());
+    let while_locked = node.shard.query(|_| {
+        std::thread::spawn(move || {
+            shard.set_view(&Arc::default(), false);
+            shard.topics_deleted(&Arc::from([Text::from(TOPIC)]));
+            sender.send(())
+        });
+        Ok(told.recv_timeout(PATIENCE))
+    });
+    assert_eq!(while_locked, Ok(Ok(())));
+    let seen = node.shard.query(|machine| Ok((machine.topics().topics().count(), committed(machine))));
+    assert_eq!(seen, Ok((0, None)));
 }
 
 /// Records above the high watermark may be lost when another broker leads next, so nobody may learn about them before they are

@@ -13,6 +13,7 @@ use crate::image::PartitionImage;
 use crate::internal_topics::is_internal;
 use crate::placement::place;
 use crate::tier::epoch_of_new_partitions;
+use crate::topic_name;
 
 pub(super) fn decide(
     situation: Situation<'_>,
@@ -90,6 +91,14 @@ fn grow(
         return refuse(format!(
             "The topic {} currently has {now} partition(s); {} would not be an increase.",
             asked.name, asked.count
+        ));
+    }
+    // A new topic has too few partitions to reach this limit.
+    let count_max = topic_name::partitions_max(&asked.name);
+    if count > count_max {
+        return refuse(format!(
+            "a topic whose name has {} characters can have at most {count_max} partitions, because the names of their directories would be too long",
+            asked.name.len()
         ));
     }
     if count - now > left {

@@ -287,6 +287,15 @@ fn partitions_are_added_as_assigned_or_placed() {
 }
 
 #[test]
+fn a_topic_gets_no_partition_whose_directory_name_would_be_too_long() {
+    let name = "t".repeat(crate::topic_name::LENGTH_MAX);
+    assert!(crate::topic_name::partitions_max(&name) >= super::create_topics::PARTITIONS_MAX);
+    let image = created(&three(), topic(&name, 1, 1));
+    assert_eq!(grow(&image, &name, 100_001, &[]).0, ErrorCode::InvalidPartitions);
+    assert_eq!(grow(&image, &name, 100_000, &[]).0, ErrorCode::PolicyViolation, "only too many at once");
+}
+
+#[test]
 fn a_growth_that_cannot_be_is_refused() {
     let image = created(&three(), topic("t", 3, 1));
     for count in [3, 2, 0, -1] {
