@@ -395,6 +395,30 @@ fn one_request_cannot_write_far_more_than_its_quota() {
     assert!((1..20).contains(&written) && written + refused == 40, "{written} written, {refused} refused");
 }
 
+/// With `acks=0`, a refusal would lose the records.
+#[test]
+fn batches_without_acks_that_grow_too_much_wait() {
+    let cluster = Cluster::start(1, &[("quota.window.num", "2")]).unwrap();
+    cluster.create_topic("plain", 8, 1, &["compression.type=uncompressed"]).unwrap();
+    let quota = ["quota", "set", "--user", "ANONYMOUS", "producer_byte_rate=1048576"];
+    cluster.ottla(&quota).unwrap().ok().unwrap();
+    let mut builder = BatchBuilder::new(BatchOptions { codec: Codec::Zstd, ..BatchOptions::default() });
+    builder.add(1, None, Some(&vec![0; 1_000_000]), &[]).unwrap();
+    let batch = builder.finish().unwrap();
+    let data = |index| PartitionData { index, records: Some(Records::Bytes(batch.clone())) };
+    let topic =
+        TopicData { name: "plain".into(), partition_data: (0..8).map(data).collect(), ..Default::default() };
+    let request =
+        ProduceRequest { acks: 0, timeout_ms: 30_000, topic_data: vec![topic], transactional_id: None };
+    let mut connection = Connection::open(&cluster.nodes[0].kafka(), Duration::from_secs(120)).unwrap();
+    let began = Instant::now();
+    connection.send(9, &request).unwrap();
+    // The broker handles the next request only after the last batch, and after the client's pause.
+    let next = connection.produce("plain", 7, 1, "next").unwrap();
+    assert_eq!((next.error, next.base_offset), (ErrorCode::None, 1));
+    assert!(began.elapsed() > Duration::from_secs(2));
+}
+
 /// The limits for clients are tested one by one in `ottla-admin`. This shows that a stranger's connections are subject to them.
 #[test]
 fn a_stranger_gets_few_connections_to_the_grpc_port() {

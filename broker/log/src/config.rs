@@ -31,8 +31,6 @@ pub struct LogConfig {
     pub max_compaction_lag_ms: i64,
     /// `delete.retention.ms`: so long tombstones and transaction markers stay behind the pass that first could remove them.
     pub delete_retention_ms: i64,
-    /// `flush.messages`: records between two syncs that the log makes by itself.
-    pub flush_messages: i64,
     /// `flush.ms`.
     pub flush_ms: i64,
     /// `producer.id.expiration.ms`.
@@ -71,7 +69,6 @@ impl Default for LogConfig {
             min_compaction_lag_ms: 0,
             max_compaction_lag_ms: i64::MAX,
             delete_retention_ms: 24 * 3_600_000,
-            flush_messages: i64::MAX,
             flush_ms: i64::MAX,
             producer_id_expiration_ms: 24 * 3_600_000,
             is_tiered: false,

@@ -7,6 +7,7 @@ use ottla_files::Durability;
 
 use crate::checkpoint::{read_lines, write_lines};
 use crate::error::LogError;
+use crate::flush::Changes;
 
 const FILE: &str = "leader-epoch-checkpoint";
 /// The file has something else than the first of the entries.
@@ -20,8 +21,8 @@ pub struct EpochCache {
     entries: Vec<(i32, i64)>,
     /// How many of them are in the file. Those behind are epochs without a record: opening the log drops such in any case.
     in_file: usize,
-    /// The file was replaced and not synced since.
-    is_dirty: bool,
+    /// Of the file.
+    pub(crate) changes: Changes,
 }
 
 impl EpochCache {
@@ -40,10 +41,8 @@ impl EpochCache {
             .filter(|entries| entries.windows(2).all(|pair| pair[0].0 < pair[1].0 && pair[0].1 <= pair[1].1));
         let was_there = entries.is_some();
         let entries = entries.unwrap_or_default();
-        (
-            Self { directory: Arc::clone(directory), in_file: entries.len(), entries, is_dirty: false },
-            was_there,
-        )
+        let (directory, changes) = (Arc::clone(directory), Changes::default());
+        (Self { directory, in_file: entries.len(), entries, changes }, was_there)
     }
 
     /// Notes that there is a record of an epoch from an offset on; an epoch that is known already begins where it did.
@@ -118,8 +117,9 @@ impl EpochCache {
         for (epoch, start) in entries {
             self.begin(*epoch, *start);
         }
-        (self.in_file, self.is_dirty) = (OTHER, true);
-        self.sync()
+        self.write_as(Durability::Synced)?;
+        self.changes.synced(self.changes.unsynced());
+        Ok(())
     }
 
     pub(crate) fn clear(&mut self) -> Result<(), LogError> {
@@ -137,7 +137,7 @@ impl EpochCache {
         self.entries.shrink_to_fit();
     }
 
-    fn path(&self) -> PathBuf {
+    pub(crate) fn path(&self) -> PathBuf {
         self.directory.join(FILE)
     }
 
@@ -150,29 +150,30 @@ impl EpochCache {
     pub(crate) fn keep_first(&mut self, count: usize) {
         self.entries.truncate(count);
         if self.in_file > count {
-            (self.in_file, self.is_dirty) = (OTHER, true);
+            self.in_file = OTHER;
+            self.changes.add();
         }
     }
 
-    /// Syncs the file. This must happen before the recovery point passes the batches from which it could be built again.
-    pub(crate) fn sync(&mut self) -> Result<(), LogError> {
-        if self.is_dirty {
-            let lines: Vec<String> =
-                self.entries.iter().map(|(epoch, start)| format!("{epoch} {start}")).collect();
-            write_lines(&self.path(), &lines, Durability::Synced)?;
-            self.in_file = self.entries.len();
-            self.is_dirty = false;
+    /// Brings the file up to date for a flush. Returns its [`Changes::unsynced`].
+    pub(crate) fn prepare_sync(&mut self) -> Result<Option<u64>, LogError> {
+        if self.in_file == OTHER && self.changes.unsynced().is_some() {
+            self.write()?;
         }
-        Ok(())
+        Ok(self.changes.unsynced())
     }
 
     /// A cache: a crash may lose the last change, which opening the log makes again.
     fn write(&mut self) -> Result<(), LogError> {
-        self.is_dirty = true;
+        self.write_as(Durability::Unsynced)
+    }
+
+    fn write_as(&mut self, durability: Durability) -> Result<(), LogError> {
+        self.changes.add();
         self.in_file = OTHER;
         let lines: Vec<String> =
             self.entries.iter().map(|(epoch, start)| format!("{epoch} {start}")).collect();
-        write_lines(&self.path(), &lines, Durability::Unsynced)?;
+        write_lines(&self.path(), &lines, durability)?;
         self.in_file = self.entries.len();
         Ok(())
     }

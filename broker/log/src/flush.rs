@@ -10,7 +10,7 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use ottla_files::Fault;
 
@@ -21,6 +21,32 @@ use crate::health::Health;
 use crate::log::{Log, SMALL_SEGMENT_BYTES};
 use crate::segment::Segment;
 
+/// Counts changes that a flush has to sync. They count as synced only when that flush has finished: a second flush can overtake it, and
+/// must not move the recovery point without them.
+#[derive(Debug, Default)]
+pub(crate) struct Changes {
+    made: u64,
+    synced: u64,
+}
+
+impl Changes {
+    /// For what an earlier process may have left unsynced.
+    pub(crate) const UNKNOWN: Self = Self { made: 1, synced: 0 };
+
+    pub(crate) fn add(&mut self) {
+        self.made += 1;
+    }
+
+    /// What to pass to [`Self::synced`] after a sync that begins now. `None`: there is nothing to sync.
+    pub(crate) fn unsynced(&self) -> Option<u64> {
+        (self.made > self.synced).then_some(self.made)
+    }
+
+    pub(crate) fn synced(&mut self, up_to: Option<u64>) {
+        self.synced = self.synced.max(up_to.unwrap_or(0));
+    }
+}
+
 /// What a flush has to sync, and up to where the log is on disk then.
 #[derive(Debug)]
 #[must_use = "nothing is synced until `sync`, and nobody knows until `finish_flush`"]
@@ -30,10 +56,15 @@ pub struct FlushTicket {
     data: Vec<(Arc<File>, PathBuf)>,
     /// Indexes of closed segments, snapshots: by name, for they are not open. One that is gone needs no sync.
     caches: Vec<PathBuf>,
+    /// Those of `caches` that the log has handed over to this ticket alone. Later flushes sync them too for as long as it exists.
+    handed_over: Option<Arc<Vec<PathBuf>>>,
     /// New names are to be made durable too.
     directory: Option<PathBuf>,
     /// Of a log that is new: the log directory, which holds its name.
     parent: Option<PathBuf>,
+    /// The [`Changes`] of the leader epochs' file, and of the directory, that this flush syncs.
+    epoch_changes: Option<u64>,
+    name_changes: Option<u64>,
     is_synced: bool,
     /// Of the log that it is of.
     health: Arc<Health>,
@@ -94,27 +125,30 @@ impl Log {
     /// Collects what is not on disk yet.
     pub fn begin_flush(&mut self) -> Result<FlushTicket, LogError> {
         self.check_usable()?;
-        // Small and rare: a new epoch's entry must be there before the recovery point passes the batches that say it too.
-        match self.epochs.sync() {
+        // A new epoch's entry must be on disk before the recovery point passes the batches that say it too. The ticket syncs it: fetches
+        // wait for the lock, and one fetch serves the partitions of all users.
+        let epoch_changes = match self.epochs.prepare_sync() {
             Err(error) if error.is_passing() => return Err(error),
-            synced => self.fatal(synced)?,
-        }
+            prepared => self.fatal(prepared)?,
+        };
         let mut ticket = FlushTicket {
             target: self.end_offset,
             cuts: self.cuts,
             data: Vec::new(),
             caches: std::mem::take(&mut self.unsynced_snapshots),
+            handed_over: None,
             directory: None,
             parent: None,
+            epoch_changes,
+            name_changes: None,
             is_synced: false,
             health: Arc::clone(&self.health),
         };
-        if !ticket.caches.is_empty() {
-            ticket.directory = Some(self.directory.to_path_buf());
+        if epoch_changes.is_some() {
+            ticket.caches.push(self.epochs.path());
         }
         if self.is_new {
             ticket.caches.push(directory::topic_id_path(&self.directory));
-            ticket.directory = Some(self.directory.to_path_buf());
             ticket.parent = self.directory.parent().map(Path::to_owned);
         }
         if let Err(error) = self.collect_unsynced(&mut ticket) {
@@ -122,8 +156,31 @@ impl Log {
             self.sync_caches_later(&mut ticket.caches);
             return Err(error);
         }
+        self.share_caches(&mut ticket);
+        // Records in a file whose name is on disk need only the sync of that file, which includes its length. A new segment syncs its own
+        // name. The other files may be new, and `name_changes` has the removals that a crash must not undo once later records count.
+        let name_changes = self.name_changes.unsynced();
+        if !ticket.caches.is_empty() || (!ticket.data.is_empty() && name_changes.is_some()) {
+            (ticket.directory, ticket.name_changes) = (Some(self.directory.to_path_buf()), name_changes);
+        }
         self.unflushed_records = 0;
         Ok(ticket)
+    }
+
+    /// A flush can overtake an earlier one, and must not move the recovery point past a snapshot or an aborted transaction that only the
+    /// earlier one would have synced.
+    fn share_caches(&mut self, ticket: &mut FlushTicket) {
+        self.caches_being_synced.retain(|caches| caches.strong_count() > 0);
+        let earlier: Vec<_> = self.caches_being_synced.iter().filter_map(Weak::upgrade).collect();
+        if !ticket.caches.is_empty() {
+            let own = ticket.handed_over.insert(Arc::new(ticket.caches.clone()));
+            self.caches_being_synced.push(Arc::downgrade(own));
+        }
+        if !earlier.is_empty() {
+            ticket.caches.extend(earlier.iter().flat_map(|caches| caches.iter().cloned()));
+            ticket.caches.sort_unstable();
+            ticket.caches.dedup();
+        }
     }
 
     /// The flush of a young log, which no setting has asked for. It leaves the recovery point where it is, so that recovery treats the
@@ -145,7 +202,6 @@ impl Log {
                 ticket.data.push((segment.file()?, segment.path()));
                 segment.caches_to_sync(&mut ticket.caches)?;
             }
-            ticket.directory = Some(self.directory.to_path_buf());
         }
         Ok(())
     }
@@ -174,7 +230,11 @@ impl Log {
         if !self.has_begun(&ticket) {
             return Ok(self.recovery_point);
         }
-        self.is_new &= !ticket.is_synced;
+        if ticket.is_synced {
+            self.is_new = false;
+            self.epochs.changes.synced(ticket.epoch_changes);
+            self.name_changes.synced(ticket.name_changes);
+        }
         if ticket.is_synced && ticket.cuts == self.cuts {
             self.recovery_point = self.recovery_point.max(ticket.target);
             let forgotten = self.forget_cut();
@@ -205,23 +265,6 @@ impl Log {
         self.unsynced_snapshots.append(caches);
         self.unsynced_snapshots.sort_unstable();
         self.unsynced_snapshots.dedup();
-    }
-
-    /// Flushes if `flush.messages` asks for it. To be called when records were appended. They are in the log, so an error that
-    /// passes must not fail the append: the producer would write them again, and the followers would not hear of them. They count as
-    /// not flushed, and the next append tries again.
-    pub(crate) fn flush_appended(&mut self) -> Result<(), LogError> {
-        let is_due = self.config.flush_messages > 1 && self.unflushed_records >= self.config.flush_messages;
-        if !is_due {
-            return Ok(());
-        }
-        match self.flush() {
-            Err(error) if error.is_passing() && self.is_usable() => {
-                tracing::debug!(%error, "cannot flush the log; trying again with the next append");
-                Ok(())
-            }
-            flushed => flushed.map(drop),
-        }
     }
 
     /// After an error that leaves the log in an unknown state, it can only be reopened. Returns the result.
@@ -261,44 +304,71 @@ mod tests {
     use uuid::Uuid;
 
     use crate::config::LogConfig;
-    use crate::fs::faults::{Watcher, unwatch, watch};
+    use crate::fs::faults::{Made, Watcher, unwatch, watch};
     use crate::log::Log;
 
-    fn append(log: &mut Log) -> bool {
+    fn append(log: &mut Log, leader_epoch: i32) {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.add(5, None, Some(b"value"), &[]).unwrap();
-        log.append_as_leader(&mut BytesMut::from(&builder.finish().unwrap()[..]), 0, 5).is_ok()
+        log.append_as_leader(&mut BytesMut::from(&builder.finish().unwrap()[..]), leader_epoch, 5).unwrap();
     }
 
-    /// A producer writes a record again if its append has failed, and the replication state never hears of it.
+    fn flushed_log(directory: &tempfile::TempDir) -> Log {
+        let mut log =
+            Log::create(&directory.path().join("t-0"), Uuid::nil(), LogConfig::default(), 0).unwrap();
+        append(&mut log, 0);
+        log.flush().unwrap();
+        log
+    }
+
+    /// The names of the files and directories that some work syncs.
+    fn synced_by<T>(work: impl FnOnce() -> T) -> Vec<String> {
+        watch(Watcher::default());
+        work();
+        let name = |change| match change {
+            Made::Sync(path) | Made::SyncDirectory(path) => Some(path.file_name()?.to_str()?.to_owned()),
+            _ => None,
+        };
+        unwatch().made.into_iter().filter_map(name).collect()
+    }
+
+    const DATA: &str = "00000000000000000000.log";
+
     #[test]
-    fn an_append_that_fails_has_left_no_record() {
-        const ENOSPC: i32 = 28;
-        const EMFILE: i32 = 24;
-        for code in [ENOSPC, EMFILE] {
-            let mut usable = 0;
-            for at in 0.. {
-                let directory = tempfile::tempdir().unwrap();
-                let config = LogConfig { flush_messages: 2, ..LogConfig::default() };
-                let mut log = Log::create(&directory.path().join("t-0"), Uuid::nil(), config, 0).unwrap();
-                assert!(append(&mut log));
-                watch(Watcher { fail_at: Some((at, code)), ..Watcher::default() });
-                let is_appended = append(&mut log);
-                let changes = unwatch().count;
-                if log.is_usable() {
-                    usable += 1;
-                    assert_eq!(log.end_offset(), 1 + i64::from(is_appended), "error {code} at change {at}");
-                    // What could not be flushed is flushed with the next append.
-                    while log.end_offset() < 3 {
-                        assert!(append(&mut log));
-                    }
-                    assert!(log.recovery_point() >= 2, "error {code} at change {at}");
-                }
-                if at >= changes {
-                    break;
-                }
-            }
-            assert!(usable > 2, "{usable}");
-        }
+    fn a_flush_syncs_the_directory_only_if_names_may_have_changed() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut log = flushed_log(&directory);
+        let next_flush = |log: &mut Log| {
+            append(log, 0);
+            synced_by(|| log.flush().unwrap())
+        };
+        assert_eq!(next_flush(&mut log), [DATA]);
+        log.truncate_to(1).unwrap();
+        assert_eq!(next_flush(&mut log), [DATA, "t-0"]);
+        assert_eq!(next_flush(&mut log), [DATA]);
+    }
+
+    #[test]
+    fn a_new_epoch_is_synced_without_the_lock_and_also_by_a_flush_that_overtakes() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut log = flushed_log(&directory);
+        append(&mut log, 1);
+        assert!(synced_by(|| log.begin_flush().unwrap()).is_empty());
+        assert_eq!(synced_by(|| log.flush().unwrap()), [DATA, "leader-epoch-checkpoint", "t-0"]);
+        assert!(log.begin_flush().unwrap().is_empty());
+    }
+
+    #[test]
+    fn a_flush_that_overtakes_syncs_the_snapshots_of_the_earlier_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut log = flushed_log(&directory);
+        let snapshot = directory.path().join("t-0/00000000000000000001.snapshot");
+        std::fs::write(&snapshot, b"").unwrap();
+        log.unsynced_snapshots.push(snapshot);
+        let earlier = log.begin_flush().unwrap();
+        append(&mut log, 0);
+        assert_eq!(synced_by(|| log.flush().unwrap()), [DATA, "00000000000000000001.snapshot", "t-0"]);
+        drop(earlier);
+        assert!(log.begin_flush().unwrap().is_empty());
     }
 }

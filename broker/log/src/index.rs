@@ -181,6 +181,10 @@ impl<E: Entry> Index<E> {
         fs::sync_path(&self.path())
     }
 
+    pub(crate) fn is_in_memory(&self) -> bool {
+        self.entries.is_some()
+    }
+
     /// How many bytes the entries take.
     pub(crate) fn bytes(&self) -> usize {
         self.entries.as_ref().map_or(0, |entries| entries.all.len() * E::BYTES)

@@ -15,6 +15,7 @@ use crate::compaction::Running;
 use crate::config::LogConfig;
 use crate::epoch_cache::EpochCache;
 use crate::error::LogError;
+use crate::flush::Changes;
 use crate::health::Health;
 use crate::producer_state::{ProducerState, Verdict};
 use crate::remembered::{Remembered, SharedLimit};
@@ -88,8 +89,13 @@ pub struct Log {
     pub(crate) unflushed_records: i64,
     /// Created and not flushed since: not even the name of its directory is on disk.
     pub(crate) is_new: bool,
+    /// Files were removed without a sync of the directory. If a crash brought back a snapshot from before a truncation, or an incomplete
+    /// segment, recovery would misread the records that were appended afterwards.
+    pub(crate) name_changes: Changes,
     /// Written since the last flush.
     pub(crate) unsynced_snapshots: Vec<PathBuf>,
+    /// The files other than data files that the unfinished flushes sync.
+    pub(crate) caches_being_synced: Vec<std::sync::Weak<Vec<PathBuf>>>,
     /// Offsets of the snapshots of producers, sorted.
     pub(crate) snapshots: Vec<i64>,
     /// Bytes of the batches after the latest snapshot.
@@ -168,7 +174,9 @@ impl Log {
             jitter_ms,
             unflushed_records: 0,
             is_new: false,
+            name_changes: Changes::UNKNOWN,
             unsynced_snapshots: Vec::new(),
+            caches_being_synced: Vec::new(),
             snapshots: Vec::new(),
             bytes_since_snapshot: 0,
             recovery_point_told: 0,
@@ -201,6 +209,11 @@ impl Log {
     /// Whether it has records and was never synced: not even its directory's name may be on disk.
     pub fn is_young(&self) -> bool {
         self.is_new && self.end_offset > 0
+    }
+
+    /// Whether the next append has to open its files first, as after [`Self::rest`].
+    pub fn is_resting(&self) -> bool {
+        self.segments.last().is_some_and(|active| !active.offsets.is_in_memory())
     }
 
     /// Bytes of all segments.
@@ -430,7 +443,6 @@ impl Log {
         }
         self.end_offset = last.next_offset();
         self.bytes_since_snapshot += bytes.len() as u64;
-        self.flush_appended()?;
         Ok(AppendInfo {
             first_offset: first.base_offset,
             last_offset: last.last_offset(),
@@ -485,6 +497,7 @@ impl Log {
     /// append would use their offsets again, and recovery would remove everything from there on, including
     /// acknowledged records.
     fn undo_append(&mut self, position: u64, offset: i64, epochs_before: usize) -> Result<(), LogError> {
+        self.name_changes.add();
         let undone = self
             .segments
             .last_mut()
@@ -556,6 +569,7 @@ impl Log {
             Err(error) => {
                 // Continue in the old segment if there is space again. An empty file in the middle would make
                 // recovery remove everything after it.
+                self.name_changes.add();
                 let undone = Segment::remove_files(&self.directory, offset)
                     .and_then(|()| self.segments.last_mut().map_or(Ok(()), Segment::activate));
                 self.cut_short(undone, "cannot remove an incomplete segment")?;
@@ -569,6 +583,8 @@ impl Log {
     /// next append loads them again; reads work but are a little slower. Useful after some seconds without an append.
     pub fn rest(&mut self) -> Result<(), LogError> {
         self.unsynced_snapshots.shrink_to_fit();
+        self.caches_being_synced.retain(|caches| caches.strong_count() > 0);
+        self.caches_being_synced.shrink_to_fit();
         self.snapshots.shrink_to_fit();
         self.segments.shrink_to_fit();
         self.counted_segments.set(self.segments.len());

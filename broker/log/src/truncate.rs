@@ -72,6 +72,7 @@ impl Log {
     fn note_cut(&mut self, offset: i64) {
         self.generation += 1;
         self.cuts += 1;
+        self.name_changes.add();
         self.first_dirty_max = self.first_dirty_max.min(offset);
     }
 

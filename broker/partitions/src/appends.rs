@@ -27,6 +27,8 @@ const LEASE_OVER_MS: u64 = 500;
 
 /// A new segment counts as so much work; see [`AppendedRecords::work_bytes`].
 const ROLL_WORK_BYTES: u64 = 4 << 20;
+/// The same for opening the files of a log that was idle. The first append to a log also creates one.
+const OPEN_WORK_BYTES: u64 = 64 << 10;
 
 /// How to append records.
 #[derive(Debug, Clone, Copy)]
@@ -317,6 +319,7 @@ impl Partition {
             return Err(ProduceRefusal::from(ErrorCode::KafkaStorageError));
         };
         let bytes = records.len();
+        let open_work_bytes = if log.is_resting() { OPEN_WORK_BYTES } else { 0 };
         let mut append = || log.append_as_leader(records, leader_epoch, mode.now_ms);
         let appended = if rolls { aside(append) } else { append() };
         let info = match appended {
@@ -348,7 +351,7 @@ impl Partition {
             log_start_offset,
             leader_epoch,
             written_bytes: if info.is_duplicate { 0 } else { bytes },
-            work_bytes: if rolls { ROLL_WORK_BYTES } else { 0 },
+            work_bytes: if rolls { ROLL_WORK_BYTES } else { open_work_bytes },
             is_flush_due: !info.is_duplicate && self.is_flush_due(state),
         })
     }

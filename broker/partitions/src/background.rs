@@ -1,16 +1,20 @@
 //! Periodic work for all partitions: one task each for lag, checkpoints, retention and deletion, and for the group commit of
 //! `flush.messages=1`. Disk work runs on blocking threads.
 
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_link::Clock;
+use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::disk_turns::DiskTurns;
 use super::manager::ReplicaManager;
 use super::partition::Partition;
-use super::shared::{LogDir, PartitionId, SYNC_THREADS_MAX};
+use super::shared::{LogDir, PartitionId};
 
 /// A follower that lags is noticed within this part of `replica.lag.time.max.ms`; Kafka checks at half.
 const LAG_CHECKS_PER_LAG_TIME: u64 = 2;
@@ -76,6 +80,7 @@ pub fn start(manager: &Arc<ReplicaManager>, tracker: &TaskTracker, stop: &Cancel
     });
     super::cleaner::start(manager, tracker, stop);
     super::moves::start(manager, tracker, stop);
+    tracker.spawn(super::backlog::run(Arc::clone(manager), stop.clone()));
     tracker.spawn(checkpoint_cuts(Arc::clone(manager), stop.clone()));
     tracker.spawn(flush_by_time(Arc::clone(manager), stop.clone()));
     for log_dir in manager.directories().all() {
@@ -183,36 +188,44 @@ fn timer(period_ms: u64) -> tokio::time::Interval {
     timer
 }
 
-/// Syncs what partitions of one directory with `flush.messages` have appended. While one round is at the disk the next one
-/// gathers: that is what makes one sync serve many appends. The files of a round are synced side by side, for the file system
-/// brings them to the disk with one commit of its journal then; another directory's disk is waited for by nobody here.
-async fn group_commit(manager: Arc<ReplicaManager>, log_dir: Arc<LogDir>) {
+/// Syncs what partitions of one directory with `flush.messages` have appended. A partition has one sync at a time, and the next one
+/// serves all appends that came meanwhile. No partition waits for the end of another one's sync, except for a turn.
+pub(super) async fn group_commit(manager: Arc<ReplicaManager>, log_dir: Arc<LogDir>) {
+    let (turns, mut syncs) = (Arc::new(DiskTurns::default()), JoinSet::new());
+    // The partitions in `syncs`, and whether they have asked again: their sync may have begun before that append.
+    let mut asked_again: HashMap<PartitionId, bool> = HashMap::new();
     loop {
-        let ids = log_dir.sync_queue.take().await;
-        let mut partitions = ids.into_keys().filter_map(|id| manager.by_id(id)).collect::<Vec<_>>();
-        let share = partitions.len().div_ceil(SYNC_THREADS_MAX).max(1);
-        let mut rounds = Vec::new();
-        while !partitions.is_empty() {
-            let part = partitions.split_off(partitions.len().saturating_sub(share));
-            rounds.push(tokio::task::spawn_blocking(move || unsynced(&part)));
-        }
-        let mut again = Vec::new();
-        for round in rounds {
-            match round.await {
-                Ok(ids) => again.extend(ids),
-                Err(error) => tracing::error!(%error, "flushing logs to disk failed unexpectedly"),
+        tokio::select! {
+            ids = log_dir.sync_queue.take() => {
+                for partition in ids.into_keys().filter_map(|id| manager.by_id(id)) {
+                    match asked_again.entry(partition.id()) {
+                        Entry::Occupied(mut syncing) => *syncing.get_mut() = true,
+                        Entry::Vacant(idle) => {
+                            idle.insert(false);
+                            syncs.spawn(sync_in_turn(Arc::clone(&turns), partition));
+                        }
+                    }
+                }
             }
-        }
-        if !again.is_empty() {
-            tokio::time::sleep(Duration::from_millis(FULL_DISK_PAUSE_MS)).await;
-            for id in again {
-                log_dir.sync_queue.put(id, ());
+            // The tasks cannot panic, and they are only cancelled when the runtime ends.
+            Some(Ok((id, is_over))) = syncs.join_next() => {
+                if asked_again.remove(&id) == Some(true) || !is_over {
+                    log_dir.sync_queue.put(id, ());
+                }
             }
         }
     }
 }
 
-/// Syncs partitions; gives those that there was no room for.
-fn unsynced(partitions: &[Arc<Partition>]) -> Vec<PartitionId> {
-    partitions.iter().filter(|partition| !partition.sync()).map(|partition| partition.id()).collect()
+/// False: the disk was full, and it is time to try again.
+async fn sync_in_turn(turns: Arc<DiskTurns>, partition: Arc<Partition>) -> (PartitionId, bool) {
+    let id = partition.id();
+    let is_over = turns.run(id.topic_id, move || partition.sync()).await.unwrap_or_else(|error| {
+        tracing::error!(%error, "flushing a log to disk failed unexpectedly");
+        true
+    });
+    if !is_over {
+        tokio::time::sleep(Duration::from_millis(FULL_DISK_PAUSE_MS)).await;
+    }
+    (id, is_over)
 }

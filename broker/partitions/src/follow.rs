@@ -150,7 +150,8 @@ impl Partition {
         if let Some(tier) = &mut state.tier {
             tier.reconciled(leader_epoch);
         }
-        if !records.is_empty() {
+        // With `flush.messages=1`, the fetcher syncs before it asks for more. The group commit would sync the same records again.
+        if !records.is_empty() && !self.is_synced_only() {
             self.sync_later(state);
         }
         self.step(

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | [`manager`] | all partitions |
 //! | `image_changes` | applies a new metadata image to them |
+//! | `backlog` | creates and deletes replicas in the background if an image has too many |
 //! | [`partition`] | one partition: its lock, log, state machine, metadata and waiting requests |
 //! | [`appends`] | one partition: appends records and waits for followers |
 //! | [`read`] | one partition: fetches, offsets, leader epochs, descriptions |
@@ -17,6 +18,7 @@
 //! | [`rules`] | the settings of a topic in the form that partitions need |
 //! | `rolls` | limits how often logs close small segments |
 //! | `durability` | one partition with `flush.messages=1` |
+//! | `disk_turns` | lets topics take turns with work that waits for a disk |
 //! | `unmade` | replicas that are offline and may come back |
 //! | `unserved` | partitions that this broker leads but does not serve yet |
 //! | [`directories`] | log directories: owners, placement, removal |
@@ -35,10 +37,12 @@
 
 pub mod appends;
 pub mod background;
+mod backlog;
 mod checkpoints;
 mod cleaner;
 mod delete_records;
 pub mod directories;
+mod disk_turns;
 mod durability;
 pub mod follow;
 mod image_changes;

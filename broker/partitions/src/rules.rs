@@ -125,8 +125,6 @@ fn log_config(topic: &TopicConfig, producer_id_expiration_ms: i64) -> LogConfig 
         min_compaction_lag_ms: topic.min_compaction_lag_ms,
         max_compaction_lag_ms: topic.max_compaction_lag_ms,
         delete_retention_ms: topic.delete_retention_ms,
-        // The log would sync within the append, on a thread that serves all clients. The group commit does it instead.
-        flush_messages: i64::MAX,
         flush_ms: topic.flush_ms,
         producer_id_expiration_ms,
         is_tiered: topic.tier.is_some(),

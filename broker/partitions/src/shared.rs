@@ -12,12 +12,13 @@ use ottla_log::LogError;
 use ottla_replica::IsrMember;
 use parking_lot::Mutex;
 use rustix::fs::Access;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 use uuid::Uuid;
 
 use ottla_link::{Counter, Grant, Times};
 
 use super::checkpoints::{Checkpoints, StaleNames};
+use super::disk_turns::DiskTurns;
 use super::options::ReplicaOptions;
 use super::rolls::EarlyRolls;
 use super::throttles::Throttles;
@@ -151,9 +152,6 @@ const ENOUGH_PART: i64 = 2;
 /// The system may refuse to write although it reports space, for example because of a quota: try again after this long.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(10);
 
-/// So many files of a directory are synced side by side, by its group commit or by followers.
-pub(crate) const SYNC_THREADS_MAX: usize = 8;
-
 /// One of `log.dirs`.
 #[derive(Debug)]
 pub struct LogDir {
@@ -173,7 +171,7 @@ pub struct LogDir {
     /// To its group commit: partitions with `flush.messages=1` that have bytes to sync.
     pub sync_queue: WorkQueue<()>,
     /// Followers that wait for this disk take turns, so that they need only a few threads.
-    pub(crate) follower_turns: Semaphore,
+    pub(crate) follower_turns: DiskTurns,
     /// What the checkpoints may still say of replicas that are gone.
     pub stale_names: Mutex<StaleNames>,
     /// Its checkpoint files.
@@ -196,7 +194,7 @@ impl LogDir {
             is_cordoned: AtomicBool::new(false),
             partitions: AtomicUsize::new(0),
             sync_queue: WorkQueue::default(),
-            follower_turns: Semaphore::new(SYNC_THREADS_MAX),
+            follower_turns: DiskTurns::default(),
             stale_names: Mutex::default(),
             checkpoints,
         })

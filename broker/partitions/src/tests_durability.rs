@@ -90,6 +90,38 @@ fn an_append_leaves_the_flush_that_is_due_to_the_group_commit() {
 }
 
 #[test]
+fn the_group_commit_goes_on_while_one_sync_takes_long() {
+    let directory = tempfile::tempdir().unwrap();
+    let manager = start(directory.path(), &[("log.flush.interval.messages", "1")]);
+    manager.apply_image(&image(1, 2, 1, (5, 0), &[1]), None);
+    let [slow, other] = [0, 1].map(|index| manager.by_name(TOPIC, index).unwrap());
+    let append = |partition: &Partition| partition.append_as_leader(batch(), 1, Clock::wall_ms()).unwrap();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let is_synced = |partition: &Partition, appended: AppendedRecords| {
+        let waiter = Waiter::new(1);
+        partition.await_synced(&appended, &waiter) == AckState::Done
+            || runtime.block_on(waiter.wait_at_most(std::time::Duration::from_secs(60)))
+    };
+    let first = append(&slow);
+    let held = slow.lock();
+    runtime.spawn(background::group_commit(Arc::clone(&manager), other.log_dir()));
+    assert!((0..3).all(|_| is_synced(&other, append(&other))));
+    drop(held);
+    assert!(is_synced(&slow, first) && is_synced(&slow, append(&slow)));
+}
+
+/// A request for thousands of idle partitions must soon wait for turns.
+#[test]
+fn opening_the_files_of_an_idle_log_counts_as_work() {
+    let directory = tempfile::tempdir().unwrap();
+    let manager = start(directory.path(), &[]);
+    let partition = led(&manager, &[1], 1, 5);
+    let [first, second] =
+        [(); 2].map(|()| partition.append_as_leader(batch(), 1, Clock::wall_ms()).unwrap().work_bytes);
+    assert!(first > 10 * second, "{first} and {second}");
+}
+
+#[test]
 fn a_client_cannot_have_a_new_segment_for_each_batch() {
     let directory = tempfile::tempdir().unwrap();
     let manager = start(directory.path(), &[("log.roll.ms", "1")]);

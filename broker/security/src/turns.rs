@@ -14,9 +14,7 @@ use crate::entrance::network;
 
 /// Semaphores of clients that are kept before those that nobody uses are forgotten.
 const SEMAPHORES_KEPT: usize = 1_000;
-/// Turns at the same time with work that mostly waits for other brokers.
-const WAITS_MAX: usize = 64;
-/// And those of one client.
+/// Turns of one client at the same time with work that mostly waits for other brokers.
 const WAITS_PER_CLIENT_MAX: usize = 16;
 /// Turns at the same time with work that asks other brokers dozens of questions at once.
 const SURVEYS_MAX: usize = 8;
@@ -65,8 +63,11 @@ impl ByAsker {
         if let Some(semaphore) = semaphores.get(asker).and_then(Weak::upgrade) {
             return semaphore;
         }
-        if semaphores.len() >= SEMAPHORES_KEPT {
+        if semaphores.len() >= SEMAPHORES_KEPT.max(semaphores.capacity()) {
             semaphores.retain(|_, semaphore| semaphore.strong_count() > 0);
+            // If thousands are in use, the next newcomer must not look at all of them again.
+            let in_use = semaphores.len();
+            semaphores.reserve(in_use);
         }
         let semaphore = Arc::new(Semaphore::new(self.permits));
         semaphores.insert(asker.clone(), Arc::downgrade(&semaphore));
@@ -102,9 +103,9 @@ impl Default for Turns {
 }
 
 impl Turns {
-    /// For work that mostly waits for other brokers.
+    /// For work that mostly waits for other brokers. It can take minutes, so no client waits for the turns of another.
     pub fn for_waits() -> Self {
-        Self::new(WAITS_MAX, WAITS_PER_CLIENT_MAX)
+        Self::new(Semaphore::MAX_PERMITS, WAITS_PER_CLIENT_MAX)
     }
 
     /// For work that asks other brokers dozens of questions at once.
@@ -235,6 +236,15 @@ mod tests {
         for handshake in burst {
             handshake.await.unwrap();
         }
+    }
+
+    #[test]
+    fn long_waits_from_many_addresses_do_not_hold_up_another_client() {
+        let turns = Turns::for_waits();
+        let begin = |user: &str, host: usize| turns.take(&Asker::new(user, host)).now_or_never();
+        let of_eve: Vec<_> = (0..1_000).filter_map(|number| begin("User:eve", number % 10)).collect();
+        assert_eq!(of_eve.len(), 10 * WAITS_PER_CLIENT_MAX);
+        assert!(begin("User:bob", 0).is_some());
     }
 
     #[test]

@@ -41,7 +41,7 @@ use super::authorization::{Access, Operation};
 use super::produce_transactional::{Questions, Verified, has_transactional};
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
-use crate::quotas::{QuotaKind, WriteCharge};
+use crate::quotas::WriteCharge;
 
 /// From this version on, requests identify topics by id.
 const BY_ID_FROM: i16 = 13;
@@ -175,8 +175,8 @@ fn append(
         version,
         acks,
         verified,
-        written_bytes: 0,
         growth: None,
+        growth_pause_ms: 0,
         checked_bytes: 0,
         error_text_bytes_left: ERROR_TEXT_BYTES_MAX,
         open: Vec::new(),
@@ -213,23 +213,11 @@ fn append(
 
 /// Answers a request whose records are all appended or refused.
 fn finish(call: Call, append: Append, mut response: ProduceResponse, timeout: Duration) -> Answer {
-    let Append { context, acks, written_bytes, growth, open, failed, .. } = append;
-    let pause_ms =
-        count_expansion(&context, &call, written_bytes).max(growth.map_or(0, |growth| growth.pause_ms()));
+    let Append { context, acks, growth, growth_pause_ms, open, failed, .. } = append;
+    let pause_ms = growth.map_or(0, |growth| growth.pause_ms().max(growth_pause_ms));
     let throttle_time_ms = response.throttle_time_ms.max(pause_ms);
     response.throttle_time_ms = throttle_time_ms;
     acknowledge(context, call, response, (acks, timeout), open, failed).muted(throttle_time_ms)
-}
-
-/// If more was written than the client has sent, because the topic has another codec, the difference counts against the quota too.
-/// Otherwise a client could fill a disk with a few small requests.
-fn count_expansion(context: &BrokerContext, call: &Call, written_bytes: usize) -> i32 {
-    match written_bytes.saturating_sub(call.request_bytes) {
-        0 => 0,
-        more => {
-            context.quotas.count_bytes(QuotaKind::Produce, &call.principal, call.client_name(), more as u64)
-        }
-    }
 }
 
 /// Answers at once, or when the records in `open` are acknowledged.
@@ -327,9 +315,10 @@ struct Append {
     version: i16,
     acks: i16,
     verified: Verified,
-    written_bytes: usize,
-    /// From the first topic on that has a codec of its own. One small request could otherwise write gigabytes.
+    /// Counts what is written, from the first topic on that has a codec of its own. One small request could otherwise write gigabytes.
     growth: Option<WriteCharge>,
+    /// How long the client's quota has it be quiet because of that.
+    growth_pause_ms: i32,
     /// See [`AppendedRecords::work_bytes`].
     checked_bytes: u64,
     open: Vec<Open>,
@@ -415,6 +404,10 @@ impl Append {
         if let Some(refused) = self.refuse_growth(replica, &records) {
             return refused;
         }
+        if self.growth_to_wait_for(replica).is_some_and(Account::is_overdrawn) {
+            // The rest of the request waits too, so that its batches keep their order.
+            self.checked_bytes = u64::MAX;
+        }
         if self.checked_bytes > CHECKED_QUICKLY_BYTES_MAX {
             return self.check_later(place, replica, records);
         }
@@ -435,9 +428,14 @@ impl Append {
 
     /// Has the client send records again that could grow, if it is far ahead of its rate already.
     fn refuse_growth(&mut self, replica: &Partition, records: &[u8]) -> Option<PartitionResponse> {
-        let must_wait =
-            self.growth.as_ref().is_some_and(|growth| replica.recompresses() && growth.is_overdrawn());
+        let growth = self.growth.as_ref().filter(|_| self.acks != 0 && replica.recompresses());
+        let must_wait = growth.is_some_and(Account::is_overdrawn);
         must_wait.then(|| self.refused(replica.index(), replica.refuse_for_now(records, GROWN_TOO_MUCH)))
+    }
+
+    /// With `acks=0`, the client would not send them again. So these records wait here instead.
+    fn growth_to_wait_for(&self, replica: &Partition) -> Option<&WriteCharge> {
+        self.growth.as_ref().filter(|_| self.acks == 0 && replica.recompresses())
     }
 
     /// The response for the partition follows.
@@ -476,6 +474,9 @@ impl Append {
         };
         let first = context.small_batches.first_in_queue(asker).await;
         for large in std::mem::take(&mut self.large) {
+            if let Some(growth) = self.growth_to_wait_for(&large.replica) {
+                growth.wait_for_room().await;
+            }
             let _turn = context.small_batches.next().await;
             timed(&mut || self.small(&large, response));
         }
@@ -488,6 +489,9 @@ impl Append {
         let patience = if has_caught_up { Patience::CaughtUp } else { Patience::Behind };
         let _first = context.large_batches.first_in_queue(asker).await;
         for large in std::mem::take(&mut self.large) {
+            if let Some(growth) = self.growth_to_wait_for(&large.replica) {
+                growth.wait_for_room().await;
+            }
             let _turn = context.large_batches.next().await;
             timed(&mut || self.large(&large, patience, response));
         }
@@ -546,9 +550,9 @@ impl Append {
         let index = replica.index();
         match appended {
             Ok(appended) => {
-                self.written_bytes = self.written_bytes.saturating_add(appended.written_bytes);
                 if let Some(growth) = &self.growth {
-                    growth.count_against_rate(appended.written_bytes.saturating_sub(length));
+                    self.growth_pause_ms =
+                        self.growth_pause_ms.max(growth.count_batch(appended.written_bytes));
                 }
                 self.checked_bytes = self.checked_bytes.saturating_add(appended.work_bytes);
                 let records = usize::try_from(appended.last_offset - appended.base_offset + 1).unwrap_or(0);

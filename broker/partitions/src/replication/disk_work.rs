@@ -26,7 +26,7 @@ pub(super) struct DiskWork {
 }
 
 impl DiskWork {
-    /// Changes a partition when it is its turn, and then syncs it if `flush.messages=1` asks for that.
+    /// Changes a partition when it is its topic's turn, and then syncs it if `flush.messages=1` asks for that.
     ///
     /// Nobody may fetch the partition until the work is done. Otherwise a late truncation could remove records that the leader counts on.
     pub(super) fn start(
@@ -40,8 +40,7 @@ impl DiskWork {
         debug_assert!(earlier.is_none(), "{id:?} was fetched while it waited for the disk");
         self.waiting_bytes += held_bytes;
         self.tasks.spawn(async move {
-            let _turn = log_dir.follower_turns.acquire().await;
-            let work = tokio::task::spawn_blocking(move || {
+            let work = log_dir.follower_turns.run(id.topic_id, move || {
                 change(&partition)?;
                 if partition.must_sync() && !partition.sync() { Err(FollowError::NotSynced) } else { Ok(()) }
             });

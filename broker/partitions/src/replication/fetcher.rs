@@ -5,7 +5,8 @@
 //! partition, or one whose pause is over), the follower sends the next request of the session early, and the leader
 //! then answers the waiting one.
 //!
-//! The task only writes to the page cache. A partition that needs more leaves the session until `disk_work.rs` has done it.
+//! The task only writes to the page cache. A partition that needs more leaves the session until `disk_work.rs` has done it. So do the
+//! remaining partitions of a response that takes long: thousands of logs may have to open their files, on a disk that is busy.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -449,11 +450,13 @@ impl Fetcher {
         self.session.answered(response.session_id);
         let waiting_before = self.disk_work.len();
         let count = response.responses.iter().map(|topic| topic.partitions.len()).sum();
+        let append_ms_max = self.manager.shared().options.fetcher_append_ms_max;
+        let append_until = Instant::now() + Duration::from_millis(append_ms_max);
         aside_if_many(count, || {
             for topic in response.responses {
                 for answer in topic.partitions {
                     let id = PartitionId { topic_id: topic.topic_id, index: answer.partition_index };
-                    self.answered_partition(id, answer);
+                    self.answered_partition(id, answer, append_until);
                 }
             }
         });
@@ -497,7 +500,12 @@ impl Fetcher {
     }
 
     /// Applies the answer for one partition.
-    fn answered_partition(&mut self, id: PartitionId, answer: fetch_response::Partition) {
+    fn answered_partition(
+        &mut self,
+        id: PartitionId,
+        answer: fetch_response::Partition,
+        append_until: Instant,
+    ) {
         if !self.session.is_answered(id) {
             return;
         }
@@ -512,7 +520,7 @@ impl Fetcher {
                     partition.truncate_to_leader(epoch, diverging).map(drop)
                 });
             }
-            ErrorCode::None => self.append(id, answer),
+            ErrorCode::None => self.append(id, answer, append_until),
             ErrorCode::OffsetOutOfRange => {
                 let leader_start = answer.log_start_offset.max(0);
                 self.on_disk(id, 0, move |partition| partition.start_over(epoch, leader_start).map(drop));
@@ -530,7 +538,7 @@ impl Fetcher {
         }
     }
 
-    fn append(&mut self, id: PartitionId, answer: fetch_response::Partition) {
+    fn append(&mut self, id: PartitionId, answer: fetch_response::Partition, append_until: Instant) {
         let Some(followed) = self.followed.get_mut(&id) else { return };
         let fetch_response::Partition { high_watermark, log_start_offset, .. } = answer;
         let epoch = followed.leader_epoch;
@@ -543,7 +551,9 @@ impl Fetcher {
             shared.throttles.follower.count(shared.grant.clock().monotonic_ms(), records.len() as u64);
             followed.throttled_below = Some(high_watermark);
         }
-        if followed.partition.needs_disk_to_follow(&records, log_start_offset) {
+        // This comes first, because it also decides whether the append begins a new segment.
+        let needs_disk = followed.partition.needs_disk_to_follow(&records, log_start_offset);
+        if needs_disk || (!records.is_empty() && Instant::now() >= append_until) {
             // A copy, because a slice would keep the whole response in memory.
             let records = Bytes::copy_from_slice(&records);
             return self.on_disk(id, records.len(), move |partition| {

@@ -20,7 +20,6 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use crate::shared::SYNC_THREADS_MAX;
 use crate::{
     AckState, FetchRequest as Fetch, FetchSessions, FetchingReplica, Isolation, Partition, PartitionId,
     ReplicaManager, ReplicaOptions, Waiter,
@@ -236,7 +235,7 @@ async fn a_follower_that_waits_for_its_disk_goes_on_with_other_partitions() {
     let append =
         |index, timestamp| one.partition(index).append_as_leader(dated(timestamp), -1, now_ms).unwrap();
     let log_dir = two.partition(0).log_dir();
-    let disk = log_dir.follower_turns.acquire_many(SYNC_THREADS_MAX.try_into().unwrap()).await.unwrap();
+    let disk = log_dir.follower_turns.take_all().await;
     let first = append(0, now_ms - 5_000);
     eventually("the first record", || one.partition(0).ack_result(&first) == AckState::Done).await;
     let rolling = append(0, now_ms);
@@ -257,17 +256,31 @@ async fn a_follower_that_waits_for_its_disk_goes_on_with_other_partitions() {
     stop.cancel();
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fetcher_that_is_out_of_time_leaves_the_appends_to_other_threads() {
+    let (one, two, _, stop) =
+        pair_with(1, Broker::with(2, |options| options.fetcher_append_ms_max = 0)).await;
+    let disk = two.partition(0).log_dir().follower_turns.take_all().await;
+    let appended = one.partition(0).append_as_leader(batch("value"), -1, Clock::wall_ms()).unwrap();
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    assert_eq!(two.partition(0).view().log_end_offset, 0);
+    drop(disk);
+    eventually("the append", || one.partition(0).ack_result(&appended) == AckState::Done).await;
+    stop.cancel();
+}
+
 /// I25.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_that_flushes_every_record_reports_only_what_is_on_its_disk() {
     let follower = Broker::with_properties(2, &[("log.flush.interval.messages", "1")], |_| ());
     let (one, two, _, stop) = pair_with(1, follower).await;
     let log_dir = two.partition(0).log_dir();
-    let disk = log_dir.follower_turns.acquire_many(SYNC_THREADS_MAX.try_into().unwrap()).await.unwrap();
+    let disk = log_dir.follower_turns.take_all().await;
     let appended = one.partition(0).append_as_leader(batch("value"), -1, Clock::wall_ms()).unwrap();
     eventually("the append", || two.partition(0).view().log_end_offset == 1).await;
     tokio::time::sleep(Duration::from_millis(50)).await;
     assert_eq!(one.partition(0).ack_result(&appended), AckState::Pending);
+    assert!(log_dir.sync_queue.take_now().is_empty(), "one sync is enough");
     drop(disk);
     eventually("the sync", || one.partition(0).ack_result(&appended) == AckState::Done).await;
     assert!(!two.partition(0).must_sync());

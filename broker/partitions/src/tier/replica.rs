@@ -275,7 +275,10 @@ impl Partition {
             (_, Some(rules)) => {
                 let index = TierIndex::new(rules.generation, log.log_start_offset());
                 let tier = state.tier.insert(ReplicaTier::new(rules, index, true));
-                if log.log_start_offset() > 0 { tier.save(log) } else { Ok(()) }
+                // The next upload or retention check writes it: all metadata would wait here for the syncs of thousands of replicas. After
+                // a restart before that, it is as if tiered storage had been turned on while this broker was down.
+                tier.is_unsaved = log.log_start_offset() > 0;
+                Ok(())
             }
         };
         // What only the store had is gone now.
