@@ -3,7 +3,8 @@
 //! Nobody waits here. A reader that misses gets nothing, and the download goes on without it. Later, [`TierStore::arrivals`] names the
 //! partition, and its readers look again. So a slow download is never cut off and begun again, and two readers share one request.
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{HashMap, HashSet};
+use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,6 +17,7 @@ use tokio::sync::Notify;
 
 use crate::courtesy;
 use crate::objects::StoreError;
+use crate::queue::Queue;
 use crate::read::Lookup;
 use crate::store::{TierStore, on_disk};
 
@@ -23,8 +25,6 @@ use crate::store::{TierStore, on_disk};
 const FOOTER_BYTES_MAX: u64 = 64 << 20;
 /// A chunk counts as at least so large. That limits the number of files, and the memory for their names.
 const CHUNK_WEIGHT_MIN: u64 = 64 << 10;
-/// Downloads that wait for their turn; one topic can have half of them. Further readers are woken when there is room.
-const QUEUED_MAX: usize = 1_000;
 /// After a download has failed, its readers get an error for so long. Then the next one tries again.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 
@@ -46,23 +46,9 @@ impl Download {
     }
 
     /// Whether it is a single batch that is larger than other chunks.
-    fn is_large(&self) -> bool {
+    pub(crate) fn is_large(&self) -> bool {
         self.chunk.is_some_and(|chunk| chunk.length as usize > CHUNK_BYTES)
     }
-
-    fn is_of_same_topic(&self, other: &Self) -> bool {
-        self.folder.topic_id == other.folder.topic_id
-    }
-}
-
-/// The place in the queue of the next download: the oldest of the topic with the fewest running ones. Large ones run one at a time, which
-/// limits the memory (T8).
-fn next_in(queue: &VecDeque<Download>, running: &[Download]) -> Option<usize> {
-    let has_large = running.iter().any(Download::is_large);
-    let possible = queue.iter().enumerate().filter(|(_, download)| !(has_large && download.is_large()));
-    let rivals =
-        |download: &Download| running.iter().filter(|other| other.is_of_same_topic(download)).count();
-    possible.min_by_key(|(_, download)| rivals(download)).map(|(at, _)| at)
 }
 
 /// A chunk on disk. Its bytes were checked before they were written.
@@ -75,15 +61,13 @@ pub(crate) struct CachedChunk {
 struct State {
     footers: Lru<Key, Arc<Footer>>,
     chunks: Lru<Key, Arc<CachedChunk>>,
-    queue: VecDeque<Download>,
+    queue: Queue,
     /// In the queue, or being downloaded.
     pending: HashSet<Key>,
     /// One for each worker that is busy.
     running: Vec<Download>,
     workers: usize,
     failed: HashMap<Key, Instant>,
-    /// Partitions whose readers found the queue full.
-    turned_away: HashSet<Folder>,
     /// Partitions whose readers should look again.
     arrived: HashSet<Folder>,
     /// See [`TierStore::take_missed`].
@@ -101,12 +85,11 @@ impl Cache {
         let state = State {
             footers: Lru::new(FOOTER_BYTES_MAX),
             chunks: Lru::new(bytes_max),
-            queue: VecDeque::new(),
+            queue: Queue::default(),
             pending: HashSet::new(),
             running: Vec::new(),
             workers: 0,
             failed: HashMap::new(),
-            turned_away: HashSet::new(),
             arrived: HashSet::new(),
             missed: HashSet::new(),
         };
@@ -126,7 +109,7 @@ impl TierStore {
     /// Removes the files of an earlier process. Call it before the first read. Blocks.
     pub fn clear_cache(&self) {
         if let Err(error) = std::fs::remove_dir_all(&self.cache.directory)
-            && error.kind() != std::io::ErrorKind::NotFound
+            && error.kind() != ErrorKind::NotFound
         {
             tracing::warn!(directory = %self.cache.directory.display(), %error, "cannot empty the cache");
         }
@@ -166,14 +149,17 @@ impl TierStore {
         found.map_or_else(|| self.ask(&mut state, download, need), Lookup::Ready)
     }
 
-    /// The file of a chunk cannot be read: downloads it again.
+    /// The file of a chunk is gone or damaged: downloads it again.
     pub(crate) fn lost<T>(self: &Arc<Self>, download: Download, error: &std::io::Error) -> Lookup<T> {
         // Otherwise the file may be sound, for example if the process has too many open files.
-        if error.kind() != std::io::ErrorKind::NotFound {
+        if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof | ErrorKind::InvalidData) {
             return Lookup::Failed;
         }
         let mut state = self.cache.state.lock();
-        state.chunks.remove(&download.key());
+        if let Some(chunk) = state.chunks.remove(&download.key()) {
+            // The next start removes what is left.
+            self.threads().spawn_blocking(move || drop(std::fs::remove_file(&chunk.path)));
+        }
         self.ask(&mut state, download, Need::Now)
     }
 
@@ -186,14 +172,11 @@ impl TierStore {
         if state.pending.contains(&key) || (need == Need::Ahead && state.pending.len() >= downloads_max) {
             return Lookup::Pending;
         }
-        let of_topic = || state.queue.iter().filter(|other| other.is_of_same_topic(&download)).count();
-        if state.queue.len() >= QUEUED_MAX || of_topic() >= QUEUED_MAX / 2 {
-            state.turned_away.insert(download.folder);
+        if !state.queue.push(download) {
             return Lookup::Pending;
         }
         self.counters.cache_misses.add(usize::from(need == Need::Now));
         state.pending.insert(key);
-        state.queue.push_back(download);
         if state.workers < downloads_max {
             state.workers += 1;
             self.threads().spawn(Arc::clone(self).work());
@@ -219,10 +202,6 @@ impl TierStore {
                 state.failed.insert(download.key(), Instant::now());
             }
             state.arrived.insert(download.folder);
-            if state.queue.len() <= QUEUED_MAX / 4 {
-                let turned_away = std::mem::take(&mut state.turned_away);
-                state.arrived.extend(turned_away);
-            }
             self.cache.arrival.notify_one();
         }
     }
@@ -230,8 +209,11 @@ impl TierStore {
     fn next_download(&self) -> Option<Download> {
         let mut state = self.cache.state.lock();
         let is_surplus = state.workers > self.downloads_max.load(Ordering::Relaxed);
-        let at = next_in(&state.queue, &state.running).filter(|_| !is_surplus);
-        let next = at.and_then(|at| state.queue.remove(at));
+        let State { queue, running, arrived, .. } = &mut *state;
+        let next = if is_surplus { None } else { queue.pop(running, arrived) };
+        if !arrived.is_empty() {
+            self.cache.arrival.notify_one();
+        }
         state.running.extend(next);
         state.workers -= usize::from(next.is_none());
         next
@@ -291,29 +273,13 @@ impl TierStore {
             StoreError::Disk(_) => {}
         }
         static UNREADABLE: LogLimit = LogLimit::of_troubles();
-        if let Some(left_out) = UNREADABLE.line(&download.part.object) {
+        // A full disk is the same trouble for all objects.
+        let about = (!matches!(error, StoreError::Disk(_))).then_some(download.part.object);
+        if let Some(left_out) = UNREADABLE.line(&about) {
             let (folder, object) =
                 (download.folder, crate::objects::place_of(&download.folder, &download.part).0);
             let (first_offset, end_offset) = (download.part.first_offset, download.part.end_offset);
             tracing::error!(%folder, %object, first_offset, end_offset, %error, left_out, "cannot read records from tiered storage");
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn topics_take_turns_and_only_one_large_batch_is_downloaded_at_a_time() {
-        let download = |topic: u128, length: u32| Download {
-            folder: Folder { topic_id: uuid::Uuid::from_u128(topic), generation: 0, partition: 0 },
-            part: Part::default(),
-            chunk: Some(Chunk { length, ..Chunk::default() }),
-        };
-        let queue = VecDeque::from([download(1, 90 << 20), download(1, 9), download(2, 9)]);
-        assert_eq!(next_in(&queue, &[]), Some(0));
-        assert_eq!(next_in(&queue, &[download(1, 9)]), Some(2));
-        assert_eq!(next_in(&queue, &[download(3, 90 << 20)]), Some(1));
     }
 }

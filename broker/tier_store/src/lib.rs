@@ -25,6 +25,7 @@ mod notes;
 mod objects;
 mod options;
 mod owner;
+mod queue;
 mod read;
 mod shared;
 mod store;

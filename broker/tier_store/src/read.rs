@@ -124,7 +124,8 @@ impl TierStore {
             return Lookup::Ready(Found::NotBefore(offsets.end));
         };
         let download = Download { folder, part, chunk: Some(chunk) };
-        let bytes = match std::fs::read(&ready!(self.chunk(download, Need::Now)).path) {
+        let read = std::fs::read(&ready!(self.chunk(download, Need::Now)).path);
+        let bytes = match read.and_then(|bytes| chunk.check(&bytes).map(|_| bytes).map_err(damaged)) {
             Ok(bytes) => bytes,
             Err(error) => return self.lost(download, &error),
         };
@@ -150,5 +151,9 @@ fn first_with_time(footer: &Footer, timestamp: i64, offsets: &Range<i64>) -> Opt
 fn header_at(file: &File, position: usize) -> io::Result<BatchHeader> {
     let mut bytes = [0; HEADER_BYTES];
     file.read_exact_at(&mut bytes, position as u64)?;
-    BatchHeader::parse(&bytes).map_err(io::Error::other)
+    BatchHeader::parse(&bytes).map_err(damaged)
+}
+
+fn damaged(error: impl std::error::Error + Send + Sync + 'static) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error)
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use object_store::ObjectStore;
+use ottla_link::log_limit::LogLimit;
 use ottla_link::{Counter, Throttle, Times};
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -187,24 +188,32 @@ impl TierStore {
         if result.is_ok() { &requests.succeeded } else { &requests.failed }.add(1);
         let (mut outage, now) = (self.outage.lock(), Instant::now());
         match (&result, *outage) {
-            (Err(StoreError::Store(_)), Some(Outage { began, .. })) if operation != Operation::Delete => {
-                *outage = Some(Outage { began, operation, failed: now });
-            }
-            (Err(StoreError::Store(error)), None) => {
-                *outage = Some(Outage { began, operation, failed: now });
-                tracing::error!(
-                    url,
-                    error,
-                    "cannot use tiered storage: new records stay on disk, and reads of old records wait"
-                );
+            (Err(StoreError::Store(error)), _) => {
+                let current =
+                    outage.get_or_insert(Outage { began: now, operation, failed: now, is_logged: false });
+                if operation != Operation::Delete {
+                    (current.operation, current.failed) = (operation, now);
+                }
+                // A store that is nearly full takes small objects and refuses large ones, so its outages end and begin all the time.
+                static DOWN: LogLimit = LogLimit::of_troubles();
+                if !current.is_logged
+                    && let Some(left_out) = DOWN.line(url)
+                {
+                    current.is_logged = true;
+                    tracing::error!(
+                        url,
+                        error,
+                        left_out,
+                        "cannot use tiered storage: new records stay on disk, and reads of old records wait"
+                    );
+                }
             }
             (Ok(_), Some(known)) if known.ends_with(operation, now) => {
                 *outage = None;
-                tracing::info!(
-                    url,
-                    after_seconds = known.began.elapsed().as_secs(),
-                    "tiered storage works again"
-                );
+                if known.is_logged {
+                    let after_seconds = known.began.elapsed().as_secs();
+                    tracing::info!(url, after_seconds, "tiered storage works again");
+                }
             }
             _ => {}
         }
@@ -228,6 +237,8 @@ struct Outage {
     /// The last request that has failed, and when.
     operation: Operation,
     failed: Instant,
+    /// Only then is its end logged too.
+    is_logged: bool,
 }
 
 impl Outage {
@@ -251,4 +262,11 @@ pub(crate) async fn on_disk<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, StoreError> {
     tokio::task::spawn_blocking(work).await.map_err(|error| StoreError::Disk(std::io::Error::other(error)))?
+}
+
+#[cfg(test)]
+impl TierStore {
+    pub(crate) fn has_logged_outage(&self) -> bool {
+        self.outage.lock().is_some_and(|outage| outage.is_logged)
+    }
 }

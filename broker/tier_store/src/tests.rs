@@ -10,6 +10,7 @@ use ottla_tier::{Folder, Footer, Part, Wanted};
 use ottla_wire::records::{BatchBuilder, BatchOptions, set_base_offset};
 
 use super::*;
+use crate::cache::{Download, Need};
 
 const FOLDER: Folder = Folder { topic_id: uuid::Uuid::from_u128(7), generation: 0, partition: 0 };
 
@@ -210,4 +211,40 @@ async fn a_store_that_lists_but_refuses_uploads_stays_down() {
     assert!(!fixture.store.is_up());
     fixture.upload(1, &batches(1, &[9]), 1 << 20).await.unwrap();
     assert!(fixture.store.is_up());
+}
+
+#[tokio::test]
+async fn a_store_that_refuses_every_other_upload_is_not_logged_each_time() {
+    let (fixture, mut lines) = (Fixture::new(1 << 30), 0);
+    for _ in 0..10 {
+        let refused = async { Err::<(), _>(StoreError::Store("full".to_owned())) };
+        fixture.store.send_request(crate::Operation::Put, refused).await.unwrap_err();
+        assert!(!fixture.store.is_up());
+        lines += usize::from(fixture.store.has_logged_outage());
+        fixture.store.send_request(crate::Operation::Put, async { Ok(()) }).await.unwrap();
+    }
+    // A new period of the limit can begin in between.
+    assert!((1..=2).contains(&lines), "{lines}");
+}
+
+#[tokio::test]
+async fn a_damaged_file_in_the_cache_is_downloaded_again() {
+    let (fixture, written) = (Fixture::new(1 << 30), batches(0, &[100, 100]));
+    let part = fixture.upload(0, &written, 1 << 20).await.unwrap();
+    let overwrite = |bytes: &[u8]| {
+        let Lookup::Ready(footer) = fixture.store.footer(FOLDER, part, Need::Now) else {
+            panic!("no footer")
+        };
+        let download = Download { folder: FOLDER, part, chunk: Some(footer.chunks_from(0)[0]) };
+        let Lookup::Ready(cached) = fixture.store.chunk(download, Need::Now) else { panic!("no chunk") };
+        std::fs::write(&cached.path, bytes).unwrap();
+    };
+    fixture.batch(part, 0).await.unwrap();
+    for damage in [&[][..], &[0; 1_000]] {
+        overwrite(damage);
+        assert!(fixture.batch(part, 1).await.as_ref() == Some(&written[1]));
+        overwrite(damage);
+        let found = fixture.until_known(|| fixture.store.find_time(FOLDER, part, 1, 0..2)).await;
+        assert!(matches!(found, Some(Found::Here((1, 1, _)))), "{found:?}");
+    }
 }

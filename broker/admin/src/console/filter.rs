@@ -198,17 +198,10 @@ impl<'de> Visitor<'de> for Field<'_> {
     }
 }
 
+/// Takes time that is linear in the field, whatever the pattern is.
 fn contains(field: &[u8], wanted: &[u8]) -> bool {
-    let Some(first) = wanted.first() else { return true };
-    let mut rest = field;
-    while let Some(at) = rest.iter().position(|byte| byte == first) {
-        rest = rest.get(at..).unwrap_or_default();
-        if rest.starts_with(wanted) {
-            return true;
-        }
-        rest = rest.get(1..).unwrap_or_default();
-    }
-    false
+    // Preparing the search is linear in the pattern, which would add up over many short fields.
+    wanted.len() <= field.len() && memchr::memmem::find(field, wanted).is_some()
 }
 
 fn bytes_of_hex(text: &str) -> Option<Vec<u8>> {
@@ -237,6 +230,15 @@ mod tests {
         for wrong in ["0", "0g", "", "00f"] {
             assert!(Pattern::read("hex", wrong).is_err(), "{wrong}");
         }
+    }
+
+    /// Comparing at each position would take many minutes.
+    #[test]
+    fn a_pattern_that_nearly_fits_everywhere_is_no_slower() {
+        let pattern = "a".repeat(4 << 20) + "b";
+        let field = "a".repeat(8 << 20);
+        assert!(!fits("text", &pattern, field.as_bytes()));
+        assert!(fits("text", &pattern, (field + "b").as_bytes()));
     }
 
     #[test]

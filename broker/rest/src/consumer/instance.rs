@@ -205,6 +205,8 @@ impl Instance {
             let next = committed.get(partition).map_or(Next::Reset, |(offset, _)| Next::At(*offset));
             self.state.lock().locate(revision, partition, Next::Committed, next);
         }
+        // Its metadata can take megabytes, which nothing would count while we wait for the leaders.
+        drop(committed);
         let lost = self.state.lock().partitions_at(Next::Reset);
         let Some((topic, index)) = lost.first() else { return Ok(()) };
         let edge = self.settings.reset.ok_or_else(|| {

@@ -7,7 +7,7 @@ use ottla_schema::Budget;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::client::{Client, partition_of};
+use crate::client::{Client, Held, partition_of};
 use crate::error::{Code, Result};
 use crate::format::{Encoder, Format};
 use crate::http::{self, BODY_COPIES, Call, V2_TYPE};
@@ -61,6 +61,9 @@ pub(crate) async fn produce(
     let format = format_of(&call.content_type())?;
     let request: Request = call.parse().await?;
     request.check(format)?;
+    // Three bytes of JSON make an entry, so the entries can be much larger than the body.
+    let mut entries_held = Held::default();
+    client.hold(&mut entries_held, request.records.0.capacity() * size_of::<Entry>())?;
     let topic = producer::writable_topic(client, name).await?;
     if let Some(index) = partition {
         partition_of(&topic, index)?;
@@ -75,6 +78,7 @@ pub(crate) async fn produce(
         Format::Schema(_) => client.compute(work).await?,
         _ => client.compute_linear(call.body.len(), work).await?,
     };
+    drop(entries_held);
     call.body = Vec::new();
     client.hold(&mut call.held, bytes * BODY_COPIES)?;
 

@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 
 use crate::client::Client;
 use crate::error::{Code, Result};
-use crate::format::{Encoder, Format};
+use crate::format::{Encoder, Format, Schemas};
 use crate::json::{self, List};
 use crate::limits::{BODY_BYTES_MAX, HEADERS_MAX, SUBJECT_BYTES_MAX, TREE_TEXT_BYTES_MAX};
 use crate::producer::NewRecord;
@@ -68,7 +68,7 @@ pub(super) struct Described {
     size: usize,
 }
 
-/// Encodes either the keys or the values of records that are written together.
+/// Finds the encoders for either the keys or the values of records that are written together.
 pub(super) struct Side<'a> {
     client: &'a Client,
     topic: &'a str,
@@ -77,25 +77,59 @@ pub(super) struct Side<'a> {
     last: Option<(Field, Encoder, Described)>,
 }
 
+/// A key or value whose encoder is known.
+struct Prepared {
+    encoder: Encoder,
+    data: Option<Box<RawValue>>,
+    described: Described,
+}
+
 impl Document {
+    /// The caller must count the record before it waits for anything.
     pub(super) async fn into_record(
         self,
         [keys, values]: &mut [Side<'_>; 2],
     ) -> Result<(NewRecord, [Option<Described>; 2])> {
         let timestamp_ms = self.timestamp.as_deref().map(timestamp_ms).transpose()?;
-        let mut headers = Vec::new();
+        let (client, mut headers) = (keys.client, Vec::new());
         for Header { name, value } in self.headers.unwrap_or_default().0 {
-            let value = encode(keys.client, &Encoder::Binary, value).await;
+            let bytes = value.as_ref().map_or(0, |data| data.get().len());
+            let decode = |data| Encoder::Binary.encode(data, client, &mut Budget::default());
+            let value = client.compute_linear(bytes, || value.as_deref().map(decode).transpose()).await;
             headers.push((name, value.map_err(|error| error.about("header"))?));
         }
-        let (key, of_key) = keys.encode(self.key).await.map_err(|error| error.about("key"))?;
-        let (value, of_value) = values.encode(self.value).await.map_err(|error| error.about("value"))?;
-        let record = NewRecord { partition: self.partition_id, key, value, headers, timestamp_ms };
+        let key = keys.prepare(self.key).await.map_err(|error| error.about("key"))?;
+        let value = values.prepare(self.value).await.map_err(|error| error.about("value"))?;
+        let sides = || key.iter().chain(&value);
+        let has_schema = sides().any(|side| side.data.is_some() && side.encoder.schema_id().is_some());
+        let bytes = sides().filter_map(|side| side.data.as_ref()).map(|data| data.get().len()).sum();
+        let record = NewRecord { partition: self.partition_id, headers, timestamp_ms, ..Default::default() };
+        let work = || complete(record, key, value, client);
+        if has_schema { client.compute(work).await } else { client.compute_linear(bytes, work).await }
+    }
+}
+
+/// Adds the key and the value in one go. The defaults of a schema can make a short key huge, and nothing would count it while the value
+/// waited for a turn of its own.
+fn complete(
+    mut record: NewRecord,
+    key: Option<Prepared>,
+    value: Option<Prepared>,
+    schemas: &impl Schemas,
+) -> Result<(NewRecord, [Option<Described>; 2])> {
+    let check_size = |record: &NewRecord| {
         if record.bytes() > BODY_BYTES_MAX {
             return Err(Code::TOO_LARGE.because(format!("a record must not exceed {BODY_BYTES_MAX} bytes")));
         }
-        Ok((record, [of_key, of_value]))
-    }
+        Ok(())
+    };
+    let (mut budget, mut described) = (Budget::default(), [None, None]);
+    (record.key, described[0]) = encode(key, schemas, &mut budget).map_err(|error| error.about("key"))?;
+    check_size(&record)?;
+    (record.value, described[1]) =
+        encode(value, schemas, &mut budget).map_err(|error| error.about("value"))?;
+    check_size(&record)?;
+    Ok((record, described))
 }
 
 fn timestamp_ms(json: &RawValue) -> Result<i64> {
@@ -106,13 +140,15 @@ fn timestamp_ms(json: &RawValue) -> Result<i64> {
     })
 }
 
-async fn encode(client: &Client, encoder: &Encoder, data: Option<Box<RawValue>>) -> Result<Option<Bytes>> {
-    let Some(data) = data else { return Ok(None) };
-    let work = || encoder.encode(&data, client, &mut Budget::default()).map(Some);
-    match encoder {
-        Encoder::Schema { .. } => client.compute(work).await,
-        _ => client.compute_linear(data.get().len(), work).await,
-    }
+fn encode(
+    side: Option<Prepared>,
+    schemas: &impl Schemas,
+    budget: &mut Budget,
+) -> Result<(Option<Bytes>, Option<Described>)> {
+    let Some(Prepared { encoder, data, described }) = side else { return Ok((None, None)) };
+    let bytes = data.map(|data| encoder.encode(&data, schemas, budget)).transpose()?;
+    let (format, size) = (encoder.format().name().to_ascii_uppercase(), bytes.as_ref().map_or(0, Bytes::len));
+    Ok((bytes, Some(Described { format, size, ..described })))
 }
 
 impl Field {
@@ -155,9 +191,9 @@ impl<'a> Side<'a> {
         ["key", "value"].map(|name| Self { client, topic, name, last: None })
     }
 
-    async fn encode(&mut self, field: Option<Field>) -> Result<(Option<Bytes>, Option<Described>)> {
+    async fn prepare(&mut self, field: Option<Field>) -> Result<Option<Prepared>> {
         let Some(mut field) = field.filter(|field| field.data.is_some() || field.format.is_some()) else {
-            return Ok((None, None));
+            return Ok(None);
         };
         let data = field.data.take();
         let (encoder, described) = match self.last.take().filter(|(last, ..)| last.choice() == field.choice())
@@ -166,10 +202,7 @@ impl<'a> Side<'a> {
             None => self.choose(&field).await?,
         };
         let (_, encoder, described) = self.last.insert((field, encoder, described));
-        let bytes = encode(self.client, encoder, data).await?;
-        let (format, size) =
-            (encoder.format().name().to_ascii_uppercase(), bytes.as_ref().map_or(0, Bytes::len));
-        Ok((bytes, Some(Described { format, size, ..described.clone() })))
+        Ok(Some(Prepared { encoder: encoder.clone(), data, described: described.clone() }))
     }
 
     async fn choose(&self, field: &Field) -> Result<(Encoder, Described)> {
@@ -249,6 +282,29 @@ mod tests {
         ] {
             assert!(check(wrong).is_err(), "{wrong}");
         }
+    }
+
+    #[test]
+    fn a_key_that_defaults_make_too_large_is_refused_before_the_value_is_encoded() {
+        let field = format!(r#"{{"name": "f", "type": "string", "default": "{}"}}"#, "x".repeat(10_000));
+        let schema = format!(
+            r#"{{"type": "array", "items": {{"type": "record", "name": "R", "fields": [{field}]}}}}"#
+        );
+        let side = |text: &str| Prepared {
+            encoder: Encoder::Schema { id: 7, schema_type: ottla_schema::SchemaType::Avro },
+            data: Some(RawValue::from_string(text.to_owned()).unwrap()),
+            described: Described::default(),
+        };
+        let refusal = |key: &str, value: &str| {
+            let outcome =
+                complete(NewRecord::default(), Some(side(key)), Some(side(value)), &schema.as_str());
+            outcome.err().map(|error| error.code)
+        };
+        let large = format!("[{}]", ["{}"; 1_000].join(","));
+        assert_eq!(refusal("[{}]", "[{}]"), None);
+        assert_eq!(refusal("[{}]", "1"), Some(Code::SCHEMA_MISMATCH));
+        assert_eq!(refusal(&large, "1"), Some(Code::TOO_LARGE));
+        assert_eq!(refusal("[{}]", &large), Some(Code::TOO_LARGE));
     }
 
     #[test]
