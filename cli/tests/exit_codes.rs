@@ -1,4 +1,7 @@
-//! The binary as scripts see it: exit codes, stdout, stderr. These tests need no cluster.
+//! The binary as scripts see it: exit codes, stdout, stderr. The tests in this file need no cluster.
+
+// A test target of its own would take as long to link as this one.
+mod test_cluster;
 
 use std::path::Path;
 use std::process::{Command, Output};

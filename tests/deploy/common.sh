@@ -1,4 +1,4 @@
-# Shared by tests/compose/run and tests/kubernetes/run; sourced, not run.
+# Shared by the scripts that test deploy/; sourced, not run.
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 cache=${OTTLA_TESTS_CACHE:-$HOME/.cache/ottla-tests}
 python=$cache/venv/bin/python
@@ -30,6 +30,25 @@ install_clients() {
 install_packages() {
   timeout 300 apt-get update -qq
   DEBIAN_FRONTEND=noninteractive timeout 900 apt-get install -y -qq --no-install-recommends "$@" > /dev/null
+}
+
+engine= had_bridge=
+# start_engine [DOCKERD-OPTION…]: unless an engine runs, starts one with its data and socket in $work.
+start_engine() {
+  if docker info > /dev/null 2>&1; then return; fi
+  command -v dockerd > /dev/null && command -v iptables > /dev/null || install_packages docker.io iptables
+  had_bridge=$(ls -d /sys/class/net/docker0 2> /dev/null || true)
+  export DOCKER_HOST=unix://$work/docker.sock
+  setsid dockerd --host "$DOCKER_HOST" --data-root "$work/docker" --exec-root "$work/docker-run" \
+    --pidfile "$work/docker.pid" "$@" > "$work/dockerd.log" 2>&1 &
+  engine=$!
+  until_true 30 'the container engine' docker info
+}
+stop_engine() {
+  [ -n "$engine" ] || return 0
+  kill "$engine" 2> /dev/null || true; wait "$engine" 2> /dev/null || true
+  # The bridge stays behind an engine; one that was there before stays.
+  [ -n "$had_bridge" ] || ip link delete docker0 2> /dev/null || true
 }
 
 workload=

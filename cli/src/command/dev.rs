@@ -30,12 +30,15 @@ pub(crate) struct Dev {
     /// Number of nodes; all are brokers, and the first three (five if there are at least five nodes) are also controllers
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=i64::from(NODES_MAX)))]
     nodes: u16,
-    /// Data directory
-    #[arg(long, value_name = "DIR", default_value = "ottla-data", conflicts_with = "ephemeral")]
-    data: PathBuf,
-    /// Use a temporary directory and delete it when the cluster stops
+    /// Data directory [default: ottla-data, or a temporary directory with --ephemeral]
+    #[arg(long, value_name = "DIR")]
+    data: Option<PathBuf>,
+    /// Create a new data directory, and delete it when the cluster stops
     #[arg(long)]
     ephemeral: bool,
+    /// Stop when standard input closes, so that the cluster ends with the program that started it
+    #[arg(long)]
+    stop_with_stdin: bool,
     /// Kafka port of the first node; 0 picks free ports
     #[arg(long, default_value_t = 9092)]
     kafka_port: u16,
@@ -78,6 +81,19 @@ impl NodePorts {
 /// A data directory that goes with the process.
 struct Ephemeral(PathBuf);
 
+impl Ephemeral {
+    /// Refuses a directory that exists, so that we only delete what we have created.
+    fn create(wanted: Option<PathBuf>) -> Result<Self, Failure> {
+        let temporary = || std::env::temp_dir().join(format!("ottla-dev-{:016x}", rand::random::<u64>()));
+        let path = wanted.unwrap_or_else(temporary);
+        std::fs::create_dir(&path).map_err(|error| {
+            Failure::new(format!("cannot create {}: {error}", path.display()))
+                .hint("use --data to choose a directory that does not exist yet, inside one that does")
+        })?;
+        Ok(Self(path))
+    }
+}
+
 impl Drop for Ephemeral {
     fn drop(&mut self) {
         drop(std::fs::remove_dir_all(&self.0));
@@ -88,10 +104,9 @@ impl Dev {
     pub(crate) fn run(&self, output: Output) -> anyhow::Result<()> {
         logging::start(LogFormat::Text, None);
         crate::server::limits::keep_files_private();
-        let ephemeral = self
-            .ephemeral
-            .then(|| Ephemeral(std::env::temp_dir().join(format!("ottla-dev-{}", std::process::id()))));
-        let data = ephemeral.as_ref().map_or(&self.data, |ephemeral| &ephemeral.0);
+        let ephemeral = self.ephemeral.then(|| Ephemeral::create(self.data.clone())).transpose()?;
+        let lasting = self.data.clone().unwrap_or_else(|| "ottla-data".into());
+        let data = ephemeral.as_ref().map_or(&lasting, |ephemeral| &ephemeral.0);
         std::fs::create_dir_all(data).map_err(|error| {
             Failure::new(format!("cannot create {}: {error}", data.display()))
                 .hint("choose another directory with --data")
@@ -118,6 +133,9 @@ impl Dev {
         control: &ControlRuntime,
     ) -> anyhow::Result<()> {
         let mut stop = Stop::new()?;
+        if self.stop_with_stdin {
+            stop.watch_stdin()?;
+        }
         let configs = self.configs(data)?;
         let mut starting = Vec::new();
         for config in &configs {

@@ -19,6 +19,21 @@ impl Stop {
         })
     }
 
+    /// Treats the end of standard input as SIGTERM. A pipe ends even if the process at its other end is killed.
+    #[expect(clippy::unused_self, reason = "without a Stop, the signal would end the process at once")]
+    pub(crate) fn watch_stdin(&self) -> anyhow::Result<()> {
+        // Nothing can interrupt the read, so nobody joins this thread. As a task, it would keep the runtime from shutting down.
+        let watch = || {
+            drop(std::io::copy(&mut std::io::stdin(), &mut std::io::sink()));
+            let _ = rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::TERM);
+        };
+        std::thread::Builder::new()
+            .name("stdin".into())
+            .spawn(watch)
+            .context("cannot watch standard input")?;
+        Ok(())
+    }
+
     /// Waits for one of the signals.
     pub(crate) async fn wait(&mut self) {
         tokio::select! {
