@@ -172,8 +172,9 @@ mod tests {
 
     /// Bytes of this process that are in memory.
     fn resident_bytes() -> usize {
-        let pages = std::fs::read_to_string("/proc/self/statm").unwrap();
-        pages.split_whitespace().nth(1).unwrap().parse::<usize>().unwrap() * 4_096
+        let status = std::fs::read_to_string("/proc/self/status").unwrap();
+        let rest = status.split_once("VmRSS:").unwrap().1;
+        rest.split_whitespace().next().unwrap().parse::<usize>().unwrap() * 1_024
     }
 
     #[test]

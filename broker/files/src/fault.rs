@@ -23,20 +23,25 @@ pub enum Fault {
 /// What drivers and file systems say when they cannot do their work: the device failed (`EIO`), is gone (`ENXIO`, `ENODEV`,
 /// `ENOMEDIUM`), or was made read-only because it had failed (`EROFS`); the file system's own data are damaged (`EUCLEAN`,
 /// `EBADMSG`); a path to the device, or the server of a network file system, is lost (the rest).
-const OF_THE_DISK: [Errno; 18] = [
+const OF_THE_DISK: &[Errno] = &[
     Errno::IO,
     Errno::NXIO,
     Errno::NODEV,
+    #[cfg(target_os = "linux")]
     Errno::NOMEDIUM,
+    #[cfg(target_os = "linux")]
     Errno::MEDIUMTYPE,
     Errno::ROFS,
+    #[cfg(target_os = "linux")]
     Errno::UCLEAN,
     Errno::BADMSG,
     Errno::ILSEQ,
     Errno::NODATA,
+    #[cfg(target_os = "linux")]
     Errno::BADE,
     Errno::STALE,
     Errno::NOLINK,
+    #[cfg(target_os = "linux")]
     Errno::REMOTEIO,
     Errno::TIMEDOUT,
     Errno::NOTCONN,
@@ -91,6 +96,7 @@ mod tests {
     use super::*;
 
     /// Every error number of Linux, by `errno.h`.
+    #[cfg(target_os = "linux")]
     #[test]
     fn only_errors_of_the_disk_itself_are_faults_of_the_disk() {
         let disk = [5, 6, 19, 30, 52, 61, 67, 74, 84, 107, 108, 110, 112, 116, 117, 121, 123, 124];

@@ -36,17 +36,18 @@ pub struct DirectoryLock {
 }
 
 /// Whether a lock of the other kind is held: Apache Kafka takes those of `fcntl`, which `flock` does not see. Where a file system has
-/// none, nobody holds one.
-fn is_refused(locked: rustix::io::Result<()>) -> bool {
-    matches!(locked, Err(rustix::io::Errno::AGAIN | rustix::io::Errno::ACCESS))
+/// none, nobody holds one. On macOS the two kinds exclude each other: `flock` is enough, and our own would make this call fail.
+fn is_refused(file: &File, operation: rustix::fs::FlockOperation) -> bool {
+    use rustix::io::Errno;
+    cfg!(target_os = "linux")
+        && matches!(rustix::fs::fcntl_lock(file, operation), Err(Errno::AGAIN | Errno::ACCESS))
 }
 
 /// The process that has the directory, Apache Kafka or a node, in words. Changes nothing.
 pub fn user_of(path: &Path) -> Option<String> {
     let mut file = File::open(path.join(LOCK)).ok()?;
     let shared = rustix::fs::FlockOperation::NonBlockingLockShared;
-    let is_taken =
-        rustix::fs::flock(&file, shared).is_err() || is_refused(rustix::fs::fcntl_lock(&file, shared));
+    let is_taken = rustix::fs::flock(&file, shared).is_err() || is_refused(&file, shared);
     is_taken.then(|| named_in(&mut file))
 }
 
@@ -66,7 +67,7 @@ pub fn lock(path: &Path) -> Result<DirectoryLock, LogError> {
     let lock_path = path.join(LOCK);
     let mut file = fs::open(&lock_path)?;
     let is_taken = rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive).is_err()
-        || is_refused(rustix::fs::fcntl_lock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive));
+        || is_refused(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive);
     if is_taken {
         return Err(LogError::Foreign(format!(
             "the log directory {} is in use by {}; stop it, or change the 'log.dirs' property",

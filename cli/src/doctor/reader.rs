@@ -9,8 +9,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ottla_security::own_certificates;
 use ottla_security::properties::ListenerProperties;
-use rustix::fs::{Mode, OFlags};
-use rustix::io::Errno;
 
 use super::certificate;
 use super::kernel;
@@ -231,15 +229,28 @@ fn directory(path: &Path, mounts: &str) -> Directory {
 /// Tries it: neither mode nor owner tell what a read-only mount or a security module refuse. The file has no name, where the file system
 /// can do that: nothing in the directory changes.
 fn write_refused(directory: &Path) -> Option<String> {
-    let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
-    let written = match rustix::fs::open(directory, flags, Mode::RUSR | Mode::WUSR) {
-        Err(Errno::OPNOTSUPP | Errno::ISDIR | Errno::INVAL) => {
-            let path = directory.join(format!(".ottla-doctor-{}", std::process::id()));
-            fs::write(&path, b"").and_then(|()| fs::remove_file(&path))
-        }
-        opened => opened.map(drop).map_err(std::io::Error::from),
-    };
+    let written = create_unnamed(directory).unwrap_or_else(|| {
+        let path = directory.join(format!(".ottla-doctor-{}", std::process::id()));
+        fs::write(&path, b"").and_then(|()| fs::remove_file(&path))
+    });
     written.err().map(|error| format!("cannot be written: {error}"))
+}
+
+/// `None`: the file system has no files without names.
+#[cfg(target_os = "linux")]
+fn create_unnamed(directory: &Path) -> Option<std::io::Result<()>> {
+    use rustix::fs::{Mode, OFlags};
+    use rustix::io::Errno;
+    let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
+    match rustix::fs::open(directory, flags, Mode::RUSR | Mode::WUSR) {
+        Err(Errno::OPNOTSUPP | Errno::ISDIR | Errno::INVAL) => None,
+        opened => Some(opened.map(drop).map_err(std::io::Error::from)),
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+fn create_unnamed(_directory: &Path) -> Option<std::io::Result<()>> {
+    None
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]

@@ -17,7 +17,12 @@ pub(crate) fn take_open_files() {
     if limit.current == limit.maximum {
         return;
     }
-    limit.current = limit.maximum;
+    limit.current = if cfg!(target_os = "macos") && limit.maximum.is_none() {
+        // macOS reports no hard limit, but may refuse more than OPEN_MAX.
+        limit.current.max(Some(10_240))
+    } else {
+        limit.maximum
+    };
     if let Err(error) = setrlimit(Resource::Nofile, limit) {
         tracing::warn!(%error, "cannot raise the limit on open files");
     }

@@ -37,6 +37,7 @@ impl Suspension {
 }
 
 /// The part of the time since the machine was started in which it was suspended.
+#[cfg(target_os = "linux")]
 fn suspended_ms() -> u64 {
     let ms = |clock| {
         let now = clock_gettime(clock);
@@ -45,6 +46,22 @@ fn suspended_ms() -> u64 {
     // In this order the difference is never too large.
     let (all, awake) = (ms(ClockId::Boottime), ms(ClockId::Monotonic));
     u64::try_from(all.saturating_sub(awake)).unwrap_or(0)
+}
+
+/// The same since the first call. On macOS, the monotonic clock keeps running during sleep, and `Instant` does not.
+#[cfg(not(target_os = "linux"))]
+fn suspended_ms() -> u64 {
+    use std::sync::LazyLock;
+    use std::time::Instant;
+
+    fn all() -> Duration {
+        Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap_or_default()
+    }
+    // In these orders the difference is never too large.
+    static FIRST: LazyLock<(Instant, Duration)> = LazyLock::new(|| (Instant::now(), all()));
+    let (awake_since, all_before) = *FIRST;
+    let suspended = all().saturating_sub(all_before).saturating_sub(awake_since.elapsed());
+    u64::try_from(suspended.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

@@ -13,8 +13,6 @@ use super::scrape::counter;
 
 /// Ticks of a second in `/proc/self/stat`: fixed on Linux for user space (USER_HZ).
 const TICKS_PER_SECOND: f64 = 100.0;
-/// Bytes of a page as `/proc/self/statm` counts them.
-const PAGE_BYTES: i64 = 4096;
 
 /// Reads at each scrape; on a system without `/proc` it has nothing to say.
 #[derive(Debug)]
@@ -31,8 +29,8 @@ struct Reading {
 }
 
 /// `stat`: fields behind the command's closing parenthesis; 12 and 13 are user and system ticks, 18 the threads, 20 the tick at which
-/// the process began, 21 its bytes of address space.
-fn parse(stat: &str, statm: &str) -> Option<Reading> {
+/// the process began, 21 its bytes of address space. `status` counts memory in KiB; `stat` counts pages, whose size varies on arm64.
+fn parse(stat: &str, status: &str) -> Option<Reading> {
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_ascii_whitespace().collect();
     let field = |index: usize| fields.get(index)?.parse::<i32>().ok();
     let long = |index: usize| fields.get(index)?.parse::<i64>().ok();
@@ -41,12 +39,7 @@ fn parse(stat: &str, statm: &str) -> Option<Reading> {
         threads: field(17)?.into(),
         begun_seconds: long(19)? as f64 / TICKS_PER_SECOND,
         virtual_bytes: long(20)?,
-        resident_bytes: statm
-            .split_ascii_whitespace()
-            .nth(1)?
-            .parse::<i64>()
-            .ok()?
-            .checked_mul(PAGE_BYTES)?,
+        resident_bytes: i64::try_from(line(status, "VmRSS")?).ok()?.checked_mul(1_024)?,
     })
 }
 
@@ -63,13 +56,15 @@ fn line(text: &str, name: &str) -> Option<u64> {
 /// How long this process runs, to a hundredth of a second.
 pub(super) fn age_seconds() -> Option<f64> {
     let up: f64 = read("/proc/uptime").split_ascii_whitespace().next()?.parse().ok()?;
-    let reading = parse(&read("/proc/self/stat"), &read("/proc/self/statm"))?;
+    let reading = parse(&read("/proc/self/stat"), &read("/proc/self/status"))?;
     Some((up - reading.begun_seconds).max(1.0 / TICKS_PER_SECOND))
 }
 
 impl Collector for Process {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
-        let Some(reading) = parse(&read("/proc/self/stat"), &read("/proc/self/statm")) else { return Ok(()) };
+        let Some(reading) = parse(&read("/proc/self/stat"), &read("/proc/self/status")) else {
+            return Ok(());
+        };
         let open = std::fs::read_dir("/proc/self/fd").map_or(0, Iterator::count);
         let help = "User and system CPU time of this process";
         ConstCounter::new(reading.cpu_seconds).encode(encoder.encode_descriptor(
@@ -135,13 +130,13 @@ mod tests {
     #[test]
     fn a_command_with_spaces_and_parentheses_is_stepped_over() {
         let stat = "7 (a) b) S 1 7 7 0 -1 4194560 9 0 0 0 150 50 0 0 20 0 11 0 8 9 10";
-        let found = parse(stat, "900 25 5 1 0 1 0").unwrap();
+        let found = parse(stat, "VmHWM:\t     900 kB\nVmRSS:\t     100 kB\n").unwrap();
         let expected = Reading {
             cpu_seconds: 2.0,
             threads: 11,
             begun_seconds: 0.08,
             virtual_bytes: 9,
-            resident_bytes: 25 * 4096,
+            resident_bytes: 100 * 1_024,
         };
         assert_eq!(found, expected);
         assert_eq!(parse("", ""), None);
@@ -157,7 +152,7 @@ mod tests {
 
     #[test]
     fn this_process_has_memory_and_threads() {
-        let found = parse(&read("/proc/self/stat"), &read("/proc/self/statm")).unwrap();
+        let found = parse(&read("/proc/self/stat"), &read("/proc/self/status")).unwrap();
         assert!(age_seconds().is_some_and(|age_s| age_s > 0.0 && age_s < 3_600.0));
         assert!(found.threads >= 1 && found.resident_bytes > 100_000, "{found:?}");
     }

@@ -37,6 +37,7 @@ pub(crate) struct TlsWriter<'a> {
 
 impl Stream {
     /// Sends TCP's acknowledgement without the usual delay of 40 ms. After packets were lost, the client sends nothing else before that.
+    #[cfg(target_os = "linux")]
     pub(crate) fn acknowledge_now(&self) {
         let socket = match self {
             Self::Plain(socket) => socket,
@@ -45,6 +46,11 @@ impl Stream {
         // If this fails, the connection is broken, and the next read says so.
         let _ = rustix::net::sockopt::set_tcp_quickack(socket, true);
     }
+
+    /// Other systems have no way to ask for that.
+    #[cfg(not(target_os = "linux"))]
+    #[allow(clippy::unused_self, reason = "the same signature as on Linux")]
+    pub(crate) fn acknowledge_now(&self) {}
 
     /// Both sides.
     pub(crate) fn split(&mut self) -> (ReadSide<'_>, WriteSide<'_>) {

@@ -1,6 +1,6 @@
 //! Writes answers to a socket. Small pieces go out in one vectored write. Ranges of log files go out with
 //! `sendfile(2)`, straight from the page cache to the socket. For an encrypted socket, this process has to read the
-//! file, one piece at a time.
+//! file, one piece at a time. On systems other than Linux, it always does.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -15,18 +15,19 @@ use bytes::{Buf, Bytes};
 use ottla_security::fetch_budgets::Held;
 use ottla_security::recipient::AnswerCharge;
 use ottla_wire::encode::Segment;
-use rustix::net::{SendAncillaryBuffer, SendFlags};
-use tokio::io::{AsyncWrite, Interest};
+use tokio::io::AsyncWrite;
 use tokio::net::TcpStream;
 
 use super::stream::{TlsWriter, WriteSide};
 use crate::handlers::Response;
 
 /// Shorter ranges are read into memory and sent with the pieces around them: one system call instead of three.
+#[cfg(target_os = "linux")]
 const SENDFILE_BYTES_MIN: u64 = 32 * 1024;
 /// Most pieces of memory in one `sendmsg(2)`; the kernel accepts up to 1024.
 const SLICES_MAX: usize = 64;
 /// Most bytes for one `sendfile(2)`.
+#[cfg(target_os = "linux")]
 const SENDFILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 /// Bytes of a file to read at a time, for an encrypted socket or from the disk. They stay in memory until the client takes them.
@@ -167,11 +168,14 @@ impl Outbox {
         while let Some(front) = self.pieces.front_mut() {
             let result = match front {
                 Piece::Memory(_) => self.write_memory(socket),
-                Piece::File(range) if range.length < SENDFILE_BYTES_MIN || !is_cached(range) => {
+                #[cfg(target_os = "linux")]
+                Piece::File(range) if range.length >= SENDFILE_BYTES_MIN && is_cached(range) => {
+                    self.send_file(socket)
+                }
+                Piece::File(_) => {
                     self.load_front().await?;
                     continue;
                 }
-                Piece::File(_) => self.send_file(socket),
             };
             match result {
                 Ok(()) => {}
@@ -185,32 +189,26 @@ impl Outbox {
     fn write_memory(&mut self, socket: &TcpStream) -> io::Result<()> {
         let mut slices = [IoSlice::new(&[]); SLICES_MAX];
         let mut count = 0;
-        let mut more = SendFlags::NOSIGNAL;
         for piece in &self.pieces {
             match piece {
                 Piece::Memory(bytes) if count < SLICES_MAX => {
                     slices[count] = IoSlice::new(bytes);
                     count += 1;
                 }
-                // Send the bytes that follow in the same packets.
-                _ => {
-                    more |= SendFlags::MORE;
-                    break;
-                }
+                _ => break,
             }
         }
-        let written = socket.try_io(Interest::WRITABLE, || {
-            Ok(rustix::net::sendmsg(socket, &slices[..count], &mut SendAncillaryBuffer::default(), more)?)
-        })?;
+        let written = send_slices(socket, &slices[..count], count < self.pieces.len())?;
         self.advance(written as u64);
         Ok(())
     }
 
+    #[cfg(target_os = "linux")]
     fn send_file(&mut self, socket: &TcpStream) -> io::Result<()> {
         let Some(Piece::File(range)) = self.pieces.front() else { return Ok(()) };
         let mut position = range.position;
         let length = usize::try_from(range.length.min(SENDFILE_BYTES_MAX)).unwrap_or(usize::MAX);
-        let written = socket.try_io(Interest::WRITABLE, || {
+        let written = socket.try_io(tokio::io::Interest::WRITABLE, || {
             Ok(rustix::fs::sendfile(socket, &*range.file, Some(&mut position), length)?)
         })?;
         if written == 0 {
@@ -253,8 +251,31 @@ impl Outbox {
     }
 }
 
+/// Writes without waiting. With `has_more`, the bytes that follow go out in the same packets.
+#[cfg(target_os = "linux")]
+fn send_slices(socket: &TcpStream, slices: &[IoSlice<'_>], has_more: bool) -> io::Result<usize> {
+    use rustix::net::{SendAncillaryBuffer, SendFlags};
+    let flags = if has_more { SendFlags::NOSIGNAL | SendFlags::MORE } else { SendFlags::NOSIGNAL };
+    socket.try_io(tokio::io::Interest::WRITABLE, || {
+        Ok(rustix::net::sendmsg(socket, slices, &mut SendAncillaryBuffer::default(), flags)?)
+    })
+}
+
+/// A closed socket does no harm: Rust programs ignore SIGPIPE.
+#[cfg(not(target_os = "linux"))]
+fn send_slices(socket: &TcpStream, slices: &[IoSlice<'_>], _has_more: bool) -> io::Result<usize> {
+    socket.try_write_vectored(slices)
+}
+
+/// Other systems cannot tell, so every read goes to a thread that may block.
+#[cfg(not(target_os = "linux"))]
+fn is_cached(_range: &FileRange) -> bool {
+    false
+}
+
 /// Returns whether the end of a range is in the page cache, with a read that does not wait. If it is not, `sendfile`
 /// would block the worker.
+#[cfg(target_os = "linux")]
 fn is_cached(range: &FileRange) -> bool {
     let mut byte = [0u8; 1];
     let last = range.position + range.length - 1;

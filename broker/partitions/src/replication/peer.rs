@@ -92,12 +92,14 @@ pub enum PeerError {
 /// Has the system end a connection to a peer that cannot be reached any more.
 fn notice_partitions(socket: &TcpStream) -> io::Result<()> {
     let probes = u32::try_from(UNREACHABLE_AFTER.as_secs() / PROBE_EVERY.as_secs()).unwrap_or(u32::MAX);
-    let patience_ms = u32::try_from(UNREACHABLE_AFTER.as_millis()).unwrap_or(u32::MAX);
     sockopt::set_socket_keepalive(socket, true)?;
     sockopt::set_tcp_keepidle(socket, PROBE_EVERY)?;
     sockopt::set_tcp_keepintvl(socket, PROBE_EVERY)?;
     sockopt::set_tcp_keepcnt(socket, probes)?;
-    Ok(sockopt::set_tcp_user_timeout(socket, patience_ms)?)
+    // Probes cover only idle connections. Other systems give up on unacknowledged bytes after their own, longer time.
+    #[cfg(target_os = "linux")]
+    sockopt::set_tcp_user_timeout(socket, u32::try_from(UNREACHABLE_AFTER.as_millis()).unwrap_or(u32::MAX))?;
+    Ok(())
 }
 
 /// A connection to a peer broker.
