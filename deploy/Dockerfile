@@ -15,7 +15,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/source/target,sharing=locked \
     deploy/build-static \
  && mkdir -p /image/etc/ssl/certs /image/var/lib/ottla /image/run/ottla /image/tmp \
- && cp target/static/ottla /image/ottla \
+ && cp target/static/ottla LICENSE /image/ \
  && cp /etc/ssl/certs/ca-certificates.crt /image/etc/ssl/certs/ \
  && printf 'root:x:0:0::/:/none\nottla:x:65532:65532::/var/lib/ottla:/none\n' > /image/etc/passwd \
  && printf 'root:x:0:\nottla:x:65532:\n' > /image/etc/group \
@@ -38,6 +38,7 @@ HEALTHCHECK --interval=10s --timeout=5s --start-period=60s --retries=3 \
     CMD ["/ottla", "cluster", "await", "--local", "--quiet", "--timeout", "2s"]
 ENTRYPOINT ["/ottla"]
 CMD ["server"]
+LABEL org.opencontainers.image.version="0.1.0"
 LABEL org.opencontainers.image.title="ottla" \
       org.opencontainers.image.licenses="Apache-2.0" \
       org.opencontainers.image.description="Event streaming that speaks the Kafka protocol"

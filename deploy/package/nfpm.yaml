@@ -19,6 +19,8 @@ contents:
   - { src: completions/ottla.zsh, dst: /usr/share/zsh/site-functions/_ottla, packager: rpm }
   - { src: LICENSE, dst: /usr/share/doc/ottla/copyright, packager: deb }
   - { src: LICENSE, dst: /usr/share/licenses/ottla/LICENSE, packager: rpm }
+  - { src: NOTICES, dst: /usr/share/doc/ottla/NOTICES, packager: deb }
+  - { src: NOTICES, dst: /usr/share/licenses/ottla/NOTICES, packager: rpm }
 scripts:
   postinstall: ../package/after-install
   preremove: ../package/before-remove

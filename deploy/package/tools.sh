@@ -1,6 +1,7 @@
 # Shared by the scripts that build and test a release; sourced, not run.
 tools=${OTTLA_TESTS_CACHE:-$HOME/.cache/ottla-tests}/release
 host=$(uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/')
+declare -A processors=([amd64]=x86_64 [arm64]=aarch64)
 
 architecture_of() { LC_ALL=C readelf --file-header "$1" | sed -n 's/.*Machine:.*X86-64/amd64/p; s/.*Machine:.*AArch64/arm64/p'; }
 is_static() { [[ $(LC_ALL=C readelf --program-headers "$1") != *INTERP* ]]; }
@@ -8,6 +9,7 @@ is_static() { [[ $(LC_ALL=C readelf --program-headers "$1") != *INTERP* ]]; }
 # Each of these puts a tool on the PATH. If you have installed it yourself, they use yours.
 need_helm() { from_conda_forge helm kubernetes-helm 4.2.0; }
 need_syft() { from_conda_forge syft syft 1.44.0; }
+need_zig() { from_conda_forge zig zig 0.15.2; }
 need_nfpm() {
   local version=2.46.3
   PATH=$PATH:$tools/nfpm-$version/bin
