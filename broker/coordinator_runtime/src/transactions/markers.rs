@@ -25,6 +25,7 @@ use ottla_wire::messages::write_txn_markers_request::{Marker, Topic};
 use ottla_wire::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use ottla_wire::text::Text;
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -40,6 +41,13 @@ pub(super) const EMPTY_MARKER_BYTES: usize = 4_096;
 /// After a turn with such markers, a client above its rate rests for so many times as long as the turn took. It does not wait for its rate:
 /// with a million markers that would take an hour, and consumers may be waiting for some of them.
 const REST_FACTOR: u32 = 9;
+/// A turn that takes so long probably waits for a replica that is down. The lane goes on without it, because the client's other transactions
+/// may not need that replica. If the markers are just slow, this adds only one small turn per second.
+const OVERDUE_AFTER: Duration = Duration::from_secs(1);
+/// Overdue turns of one lane.
+const OVERDUE_MAX: usize = 32;
+/// A leader waits for its replicas as long as we would. We wait so much longer, to hear which of its partitions did get the marker.
+const ANSWER_TIME: Duration = Duration::from_secs(5);
 /// While an answer is awaited: how often it is looked at whether the broker is alive at all.
 const ALIVE_CHECK: Duration = Duration::from_millis(500);
 
@@ -91,7 +99,7 @@ impl MarkerSender {
         let delivery = Arc::new(Delivery {
             replicas: Arc::clone(replicas),
             groups: Arc::clone(groups),
-            leaders: Peers::new("ottla-markers", timeout),
+            leaders: Peers::new("ottla-markers", timeout + ANSWER_TIME),
             timeout,
             tasks: tasks.clone(),
             stopping: stopping.clone(),
@@ -206,25 +214,40 @@ impl Delivery {
         self.tasks.spawn(self.stopping.clone().run_until_cancelled_owned(served));
     }
 
-    /// One lane's markers. The next turn begins when all replicas have those of the last.
+    /// One lane's markers. The next turn begins when all replicas have those of the last, or when that one is overdue.
     async fn serve(self: Arc<Self>, broker: i32, mut jobs: Queue<Job>) {
-        let mut window = Window::default();
+        let (mut window, mut overdue) = (Window::default(), JoinSet::new());
         while let Some((turn, markers)) = jobs.next_turn(window.markers(), |job| job.partitions.len()).await {
             let began = Instant::now();
-            let pause = if broker == self.replicas.shared().options.broker_id {
-                self.write_here(turn, markers).await
-            } else {
-                self.write_elsewhere(broker, &turn).await
-            };
+            let mut writing = Box::pin(Arc::clone(&self).write(broker, turn, markers));
+            let written = tokio::time::timeout(OVERDUE_AFTER, &mut writing).await;
+            let pause = written.unwrap_or_else(|_| {
+                overdue.spawn(writing);
+                Duration::ZERO
+            });
             let took = began.elapsed();
             window.note(markers, took);
             if !pause.is_zero() {
                 tokio::time::sleep(pause.min(took * REST_FACTOR)).await;
             }
+            while overdue.try_join_next().is_some() {}
+            if overdue.len() >= OVERDUE_MAX {
+                overdue.join_next().await;
+            }
+        }
+        while overdue.join_next().await.is_some() {}
+    }
+
+    /// One turn. Returns how long the owner has to be quiet.
+    async fn write(self: Arc<Self>, broker: i32, jobs: Vec<Job>, markers: usize) -> Duration {
+        if broker == self.replicas.shared().options.broker_id {
+            self.write_here(jobs, markers).await
+        } else {
+            self.write_elsewhere(broker, &jobs).await
         }
     }
 
-    /// For the partitions that this broker leads. Returns how long the owner has to be quiet.
+    /// For the partitions that this broker leads.
     async fn write_here(self: &Arc<Self>, jobs: Vec<Job>, markers: usize) -> Duration {
         let mut pause = Duration::ZERO;
         let begin = |job: Job| {

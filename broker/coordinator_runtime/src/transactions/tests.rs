@@ -198,13 +198,14 @@ async fn long_lists_of_partitions_that_brokers_add_count_for_the_owner() {
 }
 
 #[tokio::test]
-async fn slow_markers_hold_up_only_further_markers_of_the_same_client() {
+async fn a_stuck_partition_holds_up_neither_other_clients_nor_the_other_transactions_of_its_own() {
     let (node, (eve, _), (bob, _)) = (Node::start().await, user("eve"), user("bob"));
     let in_progress = || node.replicas.by_name(TOPIC, STUCK).unwrap().active_producers().unwrap().len();
     node.abort_in(&eve, 7, STUCK).await;
     eventually(|| in_progress() == 1).await;
-    node.abort_in(&eve, 8, STUCK).await;
     node.abort_in(&bob, 9, 2).await;
     eventually(|| node.has_ended(9)).await;
-    assert_eq!(in_progress(), 1);
+    node.abort_in(&eve, 8, 2).await;
+    eventually(|| node.has_ended(8)).await;
+    assert!(!node.has_ended(7));
 }
