@@ -11,7 +11,7 @@
 //! these directories are renamed and their new names are flushed.
 //!
 //! In a crash: none of this is stored on disk. A starting broker creates all missing replicas with its first image. It sets aside what
-//! is left of a deleted topic, as if the topic had been deleted while the broker was down.
+//! is left of a deleted topic, as if the topic had been deleted while the broker was down. It may have to check these logs first.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};

@@ -158,6 +158,7 @@ impl ReplicaManager {
             }
         }
         for (replica, partition) in &created {
+            replica.lock().refused.note_all_first_batches(self.shared.grant.now().ms);
             replica.assign_as(partition, &rules);
             self.tell_log_if_asked(&image, replica, partition);
         }

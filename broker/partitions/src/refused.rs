@@ -18,7 +18,11 @@ const PRODUCERS_MAX: usize = 1_000;
 
 /// See the module. One for each partition.
 #[derive(Debug, Default)]
-pub(super) struct RefusedBatches(HashMap<i64, Refused>);
+pub(super) struct RefusedBatches {
+    by_producer: HashMap<i64, Refused>,
+    /// Until when the first batch of any producer counts as refused.
+    all_first_until_ms: Option<u64>,
+}
 
 /// The first batch that a producer has to send again.
 #[derive(Debug)]
@@ -32,19 +36,29 @@ struct Refused {
 impl RefusedBatches {
     /// Whether no batch was refused lately, as is usual.
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.by_producer.is_empty() && self.all_first_until_ms.is_none()
+    }
+
+    /// For a replica that was created late, when nobody could note what the broker refused. An empty log takes any sequence as the first,
+    /// so a producer's second batch would overtake its first.
+    pub(super) fn note_all_first_batches(&mut self, now_ms: u64) {
+        self.all_first_until_ms = Some(now_ms.saturating_add(KEPT_MS));
     }
 
     /// Frees the memory of refusals that no longer have an effect.
     pub(super) fn expire(&mut self, now_ms: u64) {
-        self.0.retain(|_, refused| now_ms < refused.until_ms);
-        self.0.shrink_to_fit();
+        self.by_producer.retain(|_, refused| now_ms < refused.until_ms);
+        self.by_producer.shrink_to_fit();
+        self.all_first_until_ms.take_if(|until_ms| now_ms >= *until_ms);
     }
 
     /// The error for a batch that follows a refused one.
     pub(super) fn error_for(&self, records: &[u8], now_ms: u64) -> Option<ErrorCode> {
         let header = of_producer(records)?;
-        let refused = self.0.get(&header.producer_id)?;
+        if header.base_sequence > 0 && self.all_first_until_ms.is_some_and(|until_ms| now_ms < until_ms) {
+            return Some(ErrorCode::NotLeaderOrFollower);
+        }
+        let refused = self.by_producer.get(&header.producer_id)?;
         let is_same = refused.producer_epoch == header.producer_epoch;
         let is_next = is_same && follows(header.base_sequence, refused.base_sequence);
         (is_next && now_ms < refused.until_ms).then_some(refused.code)
@@ -56,11 +70,11 @@ impl RefusedBatches {
         let code =
             error.filter(|code| matches!(code, NotLeaderOrFollower | NotEnoughReplicas | KafkaStorageError));
         let Some(header) = of_producer(records) else { return };
-        let known = self.0.get(&header.producer_id);
+        let known = self.by_producer.get(&header.producer_id);
         let Some(code) = code else {
             // A batch from before the refused one can be sent again too.
             if known.is_some_and(|known| !follows(known.base_sequence, header.base_sequence)) {
-                self.0.remove(&header.producer_id);
+                self.by_producer.remove(&header.producer_id);
             }
             return;
         };
@@ -72,14 +86,14 @@ impl RefusedBatches {
         if known.is_some_and(is_waiting) {
             return;
         }
-        if self.0.len() >= PRODUCERS_MAX {
-            self.0.retain(|_, refused| now_ms < refused.until_ms);
+        if self.by_producer.len() >= PRODUCERS_MAX {
+            self.by_producer.retain(|_, refused| now_ms < refused.until_ms);
         }
-        if self.0.len() < PRODUCERS_MAX {
+        if self.by_producer.len() < PRODUCERS_MAX {
             let (producer_epoch, base_sequence) = (header.producer_epoch, header.base_sequence);
             let until_ms = now_ms.saturating_add(KEPT_MS);
             let refused = Refused { producer_epoch, base_sequence, code, until_ms };
-            self.0.insert(header.producer_id, refused);
+            self.by_producer.insert(header.producer_id, refused);
         }
     }
 }
@@ -115,7 +129,7 @@ mod tests {
         refused.expire(KEPT_MS - 1);
         assert!(!refused.is_empty());
         refused.expire(KEPT_MS);
-        assert_eq!(refused.0.capacity(), 0);
+        assert_eq!(refused.by_producer.capacity(), 0);
     }
 
     #[test]
@@ -136,7 +150,7 @@ mod tests {
         assert_eq!(refused.error_for(&batch(0, 6), 100), None);
         // An invalid batch is not repaired by sending it again.
         refused.note(&batch(0, 6), Some(ErrorCode::InvalidRecord), 100);
-        assert!(refused.0.is_empty());
+        assert!(refused.by_producer.is_empty());
         assert!(follows(0, i32::MAX) && !follows(i32::MAX, 0));
     }
 }

@@ -230,6 +230,23 @@ fn an_image_with_many_new_replicas_leaves_those_of_large_topics_for_later() {
 }
 
 #[test]
+fn a_second_batch_does_not_overtake_the_first_that_came_before_the_replica_was_created() {
+    let node = Node::new(&image(1, 1, 1, (5, 0), &[1]));
+    node.hears(new_topic(20, "large", AT_ONCE_MAX + 1));
+    while node.manager.work_on_backlog() {}
+    let late = node.manager.by_name("large", AT_ONCE_MAX.try_into().unwrap()).unwrap();
+    let append = |base_sequence| {
+        let options =
+            BatchOptions { producer_id: 7, producer_epoch: 0, base_sequence, ..BatchOptions::default() };
+        let mut builder = BatchBuilder::new(options);
+        builder.add(Clock::wall_ms(), None, Some(b"value"), &[]).unwrap();
+        let appended = late.append_as_leader(builder.finish().unwrap(), 1, Clock::wall_ms());
+        appended.err().map(|refusal| refusal.code)
+    };
+    assert_eq!([1, 0, 1].map(append), [Some(ErrorCode::NotLeaderOrFollower), None, None]);
+}
+
+#[test]
 fn a_new_topic_waits_until_a_large_deleted_one_has_given_up_its_name() {
     let node = Node::new(&image(1, i32::try_from(AT_ONCE_MAX).unwrap() + 150, 1, (5, 0), &[1]));
     node.append();
