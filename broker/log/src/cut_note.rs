@@ -60,6 +60,7 @@ impl Log {
                 removed => {
                     removed?;
                     self.cut_note = None;
+                    self.name_changes.add();
                 }
             }
         }

@@ -345,6 +345,7 @@ mod tests {
         assert_eq!(next_flush(&mut log), [DATA]);
         log.truncate_to(1).unwrap();
         assert_eq!(next_flush(&mut log), [DATA, "t-0"]);
+        assert_eq!(next_flush(&mut log), [DATA, "t-0"], "the last flush has removed the note of the cut");
         assert_eq!(next_flush(&mut log), [DATA]);
     }
 
