@@ -142,3 +142,17 @@ fn documents_and_help_are_in_plain_english() {
     }
     assert_eq!(faults, Vec::<String>::new());
 }
+
+/// The README's first command. Cargo runs a program of a workspace without being told which only if exactly one is a default.
+#[test]
+fn the_documents_can_say_cargo_run_without_naming_the_program() {
+    let output = std::process::Command::new(env!("CARGO"))
+        .args(["metadata", "--no-deps", "--offline", "--format-version=1"])
+        .current_dir(env!("CARGO_MANIFEST_DIR"))
+        .output()
+        .unwrap();
+    let workspace: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    let packages = workspace["packages"].as_array().unwrap();
+    let defaults: Vec<_> = packages.iter().filter_map(|package| package["default_run"].as_str()).collect();
+    assert_eq!(defaults, ["ottla"]);
+}
