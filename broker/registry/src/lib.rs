@@ -42,7 +42,7 @@ mod turn;
 
 pub use answer::Registered;
 pub use records::LogRecord;
-pub use references::Source;
+pub use references::{Located, Source};
 pub use refusal::{Reason, Refusal};
 pub use request::{BODY_BYTES_MAX, Call, Request};
 pub use rights::Right;

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use ottla_schema::framing::SchemaMark;
 use ottla_schema::{Budget, Import, Schema, SchemaType};
+use uuid::Uuid;
 
 use crate::content::{Content, Reference};
 use crate::request::Wanted;
 use crate::state::Entry;
-use crate::subject::qualified;
+use crate::subject::{DEFAULT_CONTEXT, qualified, split};
 use crate::{Reason, Refusal, Registry};
 
 /// Length of a chain of references.
@@ -37,20 +38,57 @@ impl Source {
     }
 }
 
+/// The schema that a record names, which an id alone does not tell: each context counts its own ids.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Located {
+    /// In its context.
+    pub id: i32,
+    /// With its dot.
+    pub context: Arc<str>,
+    /// The language of its text.
+    pub schema_type: SchemaType,
+    /// The subject does not have this schema. Newer records could give it one with the same id.
+    pub is_guess: bool,
+}
+
 impl Registry {
-    /// A number that stands for the schema that a record names, for as long as this registry exists: a key for caches.
-    pub fn serial(&self, mark: SchemaMark) -> Result<u64, Refusal> {
-        self.marked(mark).map(|entry| entry.serial).ok_or_else(Refusal::no_schema)
+    /// Finds the schema that a record names. `subject` is where its topic keeps schemas, or empty for the default context.
+    ///
+    /// A schema of that subject wins, in whatever context. Anybody can use up the same id under another name, but a name needs the same
+    /// rights in all contexts.
+    pub fn locate(&self, mark: SchemaMark, subject: &str) -> Result<Located, Refusal> {
+        let subject = self.unaliased(subject);
+        let (context, name) = split(&subject);
+        let (own, all): (_, Box<dyn Iterator<Item = &Entry>>) = match mark {
+            SchemaMark::Id(id) => (self.entry(context, id), Box::new(self.with_id(id))),
+            SchemaMark::Guid(guid) => {
+                let guid = Uuid::from_bytes(guid);
+                let own = self.with_guid_in(context, guid).chain(self.with_guid(guid)).next();
+                (own, Box::new(self.with_guid(guid)))
+            }
+        };
+        let others = all.take_while(|_| context == DEFAULT_CONTEXT && !name.is_empty());
+        let used = own
+            .into_iter()
+            .chain(others)
+            .find(|entry| self.uses_in(entry, &qualified(&entry.context, name)).next().is_some());
+        let entry = used.or(own).ok_or_else(Refusal::no_schema)?;
+        Ok(Located {
+            id: entry.id,
+            context: Arc::clone(&entry.context),
+            schema_type: entry.content.schema_type,
+            is_guess: used.is_none() && !name.is_empty(),
+        })
     }
 
-    /// The type of the schema that a record names.
-    pub fn schema_type(&self, mark: SchemaMark) -> Result<SchemaType, Refusal> {
-        self.marked(mark).map(|entry| entry.content.schema_type).ok_or_else(Refusal::no_schema)
+    /// A number that stands for a schema for as long as this registry exists: a key for caches.
+    pub fn serial(&self, schema: &Located) -> Result<u64, Refusal> {
+        self.entry(&schema.context, schema.id).map(|entry| entry.serial).ok_or_else(Refusal::no_schema)
     }
 
-    /// The texts of the schema that a record names.
-    pub fn source(&self, mark: SchemaMark) -> Result<Source, Refusal> {
-        let entry = self.marked(mark).ok_or_else(Refusal::no_schema)?;
+    /// The texts of a schema.
+    pub fn source(&self, schema: &Located) -> Result<Source, Refusal> {
+        let entry = self.entry(&schema.context, schema.id).ok_or_else(Refusal::no_schema)?;
         self.source_of(&entry.context, &entry.content)
     }
 

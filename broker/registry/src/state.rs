@@ -14,7 +14,7 @@ use crate::content::{Content, ENTRY_BYTES};
 use crate::records::{Record, StoredSchema};
 use crate::request::Wanted;
 use crate::settings::{Config, Mode};
-use crate::subject::{DEFAULT_CONTEXT, context_of, qualified, split};
+use crate::subject::{context_of, qualified, split};
 use crate::{Reason, Refusal};
 
 type Name = Arc<str>;
@@ -211,14 +211,6 @@ impl Registry {
         }
     }
 
-    /// The schema that a record names. Ids count in the default context.
-    pub(crate) fn marked(&self, mark: SchemaMark) -> Option<&Entry> {
-        match mark {
-            SchemaMark::Id(id) => self.entry(DEFAULT_CONTEXT, id),
-            SchemaMark::Guid(guid) => self.with_guid(Uuid::from_bytes(guid)).next(),
-        }
-    }
-
     pub(crate) fn entry(&self, context: &str, id: i32) -> Option<&Entry> {
         self.schemas.get(&(id, context.into())).map(|(entry, _)| &**entry)
     }
@@ -235,7 +227,11 @@ impl Registry {
         keys.filter_map(|(_, context, id)| self.entry(context, *id))
     }
 
-    fn with_guid_in<'a>(&'a self, context: &str, guid: Uuid) -> impl Iterator<Item = &'a Entry> + use<'a> {
+    pub(crate) fn with_guid_in<'a>(
+        &'a self,
+        context: &str,
+        guid: Uuid,
+    ) -> impl Iterator<Item = &'a Entry> + use<'a> {
         let keys = self.by_guid.range((guid, context.into(), i32::MIN)..=(guid, context.into(), i32::MAX));
         keys.filter_map(|(_, context, id)| self.entry(context, *id))
     }

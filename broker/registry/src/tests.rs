@@ -319,6 +319,27 @@ fn a_removed_id_does_not_lead_to_the_schema_of_another_context() {
 }
 
 #[test]
+fn the_same_id_under_another_subject_does_not_change_what_a_record_means() {
+    let mut bench = Bench::new();
+    let locate = |bench: &Bench, subject: &str| {
+        let found = bench.registry.locate(SchemaMark::Id(1), subject).ok()?;
+        Some((found.context.to_string(), found.is_guess))
+    };
+    bench.register(":.bob:pay-value", primitive("int")).unwrap();
+    assert_eq!(locate(&bench, "other-value"), None);
+    bench.allows = |right| matches!(right, Right::Describe("eve") | Right::Write("eve"));
+    for subject in [":.a:eve-value", "eve-value"] {
+        assert_eq!(bench.register(subject, primitive("long")), Ok((1, 1)));
+        assert_eq!(locate(&bench, "pay-value"), Some((".bob".to_owned(), false)));
+    }
+    assert_eq!(bench.register(":.a:pay-value", primitive("long")), Err(40301));
+    assert_eq!(locate(&bench, "eve-value"), Some((".".to_owned(), false)));
+    assert_eq!(locate(&bench, ":.a:eve-value"), Some((".a".to_owned(), false)));
+    assert_eq!(locate(&bench, "other-value"), Some((".".to_owned(), true)));
+    assert_eq!(locate(&bench, ""), Some((".".to_owned(), false)));
+}
+
+#[test]
 fn references_are_pinned_protected_and_limited() {
     let mut bench = Bench::new();
     assert_eq!(bench.register("T1", link(1)), Err(42201));
@@ -468,7 +489,7 @@ fn schemas_that_are_parsed_for_one_request_share_its_budget() {
     let mut bench = Bench::new();
     let text = format!(r#"{}{{"x":{:?}}}{}"#, r#"{"allOf":["#.repeat(40), [0; 200], "]}".repeat(40));
     bench.register("a", json!({"schemaType": "JSON", "schema": text})).unwrap();
-    let source = bench.registry.source(SchemaMark::Id(1)).unwrap();
+    let source = bench.registry.source(&bench.registry.locate(SchemaMark::Id(1), "").unwrap()).unwrap();
     let mut budget = ottla_schema::Budget::new(100_000);
     assert!(source.parse(&mut budget).is_ok());
     assert!((0..10).any(|_| source.parse(&mut budget).is_err()));

@@ -4,6 +4,7 @@ use base64::Engine as _;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use bytes::Bytes;
 use ottla_coordinator_runtime::schemas::ParsedSchema;
+use ottla_registry::Located;
 use ottla_schema::framing::{self, SchemaMark};
 use ottla_schema::{Budget, SchemaType};
 use serde_json::value::RawValue;
@@ -60,19 +61,19 @@ impl Format {
 /// Lends parsed schemas to work that has its turn to compute.
 pub(crate) trait Schemas {
     /// Parsing is paid from `budget`.
-    fn parsed(&self, mark: SchemaMark, budget: &mut Budget) -> Result<ParsedSchema>;
+    fn parsed(&self, schema: &Located, budget: &mut Budget) -> Result<ParsedSchema>;
 }
 
 impl Schemas for Client {
-    fn parsed(&self, mark: SchemaMark, budget: &mut Budget) -> Result<ParsedSchema> {
-        Ok(self.context.schemas.parsed(mark, budget)?)
+    fn parsed(&self, schema: &Located, budget: &mut Budget) -> Result<ParsedSchema> {
+        Ok(self.context.schemas.parsed(schema, budget)?)
     }
 }
 
 /// In tests, every ID names this Avro schema.
 #[cfg(test)]
 impl Schemas for &str {
-    fn parsed(&self, _: SchemaMark, _: &mut Budget) -> Result<ParsedSchema> {
+    fn parsed(&self, _: &Located, _: &mut Budget) -> Result<ParsedSchema> {
         Ok(ottla_schema::Schema::parse(SchemaType::Avro, self, &[]).unwrap().into())
     }
 }
@@ -83,7 +84,7 @@ pub(crate) enum Encoder {
     Binary,
     Json,
     String,
-    Schema { id: i32, schema_type: SchemaType },
+    Schema(Located),
 }
 
 impl Encoder {
@@ -98,9 +99,13 @@ impl Encoder {
     }
 
     /// The encoder of a registered schema, which must be of the format that the client expects.
-    pub(crate) async fn of_schema(client: &Client, id: i32, expected: Option<Format>) -> Result<Self> {
-        let encoder =
-            Self::Schema { id, schema_type: client.context.schemas.find(SchemaMark::Id(id)).await? };
+    pub(crate) async fn of_schema(
+        client: &Client,
+        id: i32,
+        subject: &str,
+        expected: Option<Format>,
+    ) -> Result<Self> {
+        let encoder = Self::Schema(client.context.schemas.find(SchemaMark::Id(id), subject).await?);
         match expected {
             Some(expected) if expected != encoder.format() => {
                 let (found, expected) = (encoder.format().name(), expected.name());
@@ -115,12 +120,12 @@ impl Encoder {
             Self::Binary => Format::Binary,
             Self::Json => Format::Json,
             Self::String => Format::String,
-            Self::Schema { schema_type, .. } => Format::Schema(*schema_type),
+            Self::Schema(Located { schema_type, .. }) => Format::Schema(*schema_type),
         }
     }
 
     pub(crate) fn schema_id(&self) -> Option<i32> {
-        if let Self::Schema { id, .. } = self { Some(*id) } else { None }
+        if let Self::Schema(Located { id, .. }) = self { Some(*id) } else { None }
     }
 
     pub(crate) fn encode(
@@ -139,13 +144,13 @@ impl Encoder {
             Self::String => string()
                 .ok_or_else(|| Code::INVALID_PAYLOAD.because("the data must be a string"))?
                 .into_bytes(),
-            Self::Schema { id, .. } => {
+            Self::Schema(found @ Located { id, .. }) => {
                 if data.get().len() > TREE_TEXT_BYTES_MAX {
                     return Err(Code::TOO_LARGE.because(format!(
                         "a key or value with a schema must not exceed {TREE_TEXT_BYTES_MAX} bytes of JSON"
                     )));
                 }
-                let schema = schemas.parsed(SchemaMark::Id(*id), budget)?;
+                let schema = schemas.parsed(found, budget)?;
                 let mut bytes = framing::prefix(*id).to_vec();
                 schema.encode_json(data, &mut bytes, budget).map_err(|error| {
                     Code::SCHEMA_MISMATCH.because(format!("the data does not match schema {id}: {error}"))
@@ -166,7 +171,7 @@ mod tests {
         let encode = |encoder: &Encoder, text: &str| {
             encoder.encode(serde_json::from_str(text).unwrap(), &"\"long\"", &mut Budget::default())
         };
-        let avro = Encoder::Schema { id: 7, schema_type: SchemaType::Avro };
+        let avro = Encoder::Schema(Located { id: 7, ..Located::default() });
         assert_eq!(encode(&Encoder::Binary, "\"aGk\"").unwrap(), "hi");
         assert_eq!(encode(&Encoder::String, "\"hi\"").unwrap(), "hi");
         assert_eq!(encode(&Encoder::Json, "\"hi\"").unwrap(), "\"hi\"");
@@ -177,7 +182,7 @@ mod tests {
 
     #[test]
     fn trees_are_limited_in_size_and_depth() {
-        let encoder = Encoder::Schema { id: 7, schema_type: SchemaType::Avro };
+        let encoder = Encoder::Schema(Located { id: 7, ..Located::default() });
         let schema = r#"{"type": "map", "values": "string"}"#;
         let encode =
             |text: &str| encoder.encode(serde_json::from_str(text).unwrap(), &schema, &mut Budget::default());

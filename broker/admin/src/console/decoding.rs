@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ottla_api::context::BrokerContext;
+use ottla_registry::Located;
 use ottla_schema::framing::{self, SchemaMark};
 use ottla_schema::{Budget, Schema};
 use ottla_wire::records::Record;
@@ -21,6 +22,9 @@ const LOOKUP_TIME_MAX: Duration = Duration::from_secs(2);
 const STEPS_MAX: u64 = 4_000_000;
 /// Work for one of them: about 32 MB of memory.
 const FIELD_STEPS_MAX: u64 = 1_000_000;
+
+/// `key` or `value`, and a mark. The two can have their schemas in different contexts.
+type Named = (&'static str, SchemaMark);
 
 /// A key or value that names a schema.
 #[derive(Debug)]
@@ -75,21 +79,23 @@ impl Encoded {
 }
 
 /// The schemas to ask for. Values come first: binary keys can look like any number of ids.
-fn marks(encoded: &[Vec<Encoded>]) -> Vec<SchemaMark> {
+fn marks(encoded: &[Vec<Encoded>]) -> Vec<Named> {
     let of_side = |side| encoded.iter().flatten().filter(move |one| one.side == side);
     let mut marks = Vec::new();
     for one in of_side("value").chain(of_side("key")) {
-        if marks.len() < SCHEMAS_MAX && !marks.contains(&one.mark) {
-            marks.push(one.mark);
+        if marks.len() < SCHEMAS_MAX && !marks.contains(&(one.side, one.mark)) {
+            marks.push((one.side, one.mark));
         }
     }
     marks
 }
 
-async fn look_up(context: &BrokerContext, mark: SchemaMark) -> (SchemaMark, Result<(), String>) {
-    match tokio::time::timeout(LOOKUP_TIME_MAX, context.schemas.find(mark)).await {
-        Ok(found) => (mark, found.map(drop).map_err(|refusal| refusal.message)),
-        Err(_) => (mark, Err("the schema registry is not responding".to_owned())),
+async fn look_up(context: &BrokerContext, topic: &str, named: Named) -> (Named, Result<Located, String>) {
+    let (side, mark) = named;
+    match tokio::time::timeout(LOOKUP_TIME_MAX, context.schemas.find(mark, &format!("{topic}-{side}"))).await
+    {
+        Ok(found) => (named, found.map_err(|refusal| refusal.message)),
+        Err(_) => (named, Err("the schema registry is not responding".to_owned())),
     }
 }
 
@@ -97,22 +103,24 @@ async fn look_up(context: &BrokerContext, mark: SchemaMark) -> (SchemaMark, Resu
 pub(super) async fn decode(
     console: &Console,
     context: &BrokerContext,
+    topic: &str,
     encoded: &[Vec<Encoded>],
     shown_bytes: usize,
     messages: &mut [Value],
 ) {
     let count: usize = encoded.iter().map(Vec::len).sum();
     let Some(steps) = STEPS_MAX.checked_div(count as u64) else { return };
-    let lookups = marks(encoded).into_iter().map(|mark| look_up(context, mark));
+    let lookups = marks(encoded).into_iter().map(|named| look_up(context, topic, named));
     let found: HashMap<_, _> = join_all(lookups).await.into_iter().collect();
     let too_many = Err(format!("these messages have more than {SCHEMAS_MAX} different schemas"));
     let work = || {
         let mut parsing = Budget::default();
         for (message, fields) in messages.iter_mut().zip(encoded) {
             for one in fields {
-                let schema = found.get(&one.mark).unwrap_or(&too_many).clone().and_then(|()| {
-                    context.schemas.parsed(one.mark, &mut parsing).map_err(|refusal| refusal.message)
-                });
+                let schema =
+                    found.get(&(one.side, one.mark)).unwrap_or(&too_many).clone().and_then(|found| {
+                        context.schemas.parsed(&found, &mut parsing).map_err(|refusal| refusal.message)
+                    });
                 one.show(
                     schema.as_deref().map_err(String::as_str),
                     Budget::new(steps.min(FIELD_STEPS_MAX)),
@@ -174,6 +182,6 @@ mod tests {
             ..record(&framing::prefix(id / 100))
         };
         let marks = marks(&(100..=200).map(|id| Encoded::of(&keyed(id), 9)).collect::<Vec<_>>());
-        assert_eq!((marks.len(), marks[1]), (SCHEMAS_MAX, SchemaMark::Id(2)));
+        assert_eq!((marks.len(), marks[1]), (SCHEMAS_MAX, ("value", SchemaMark::Id(2))));
     }
 }

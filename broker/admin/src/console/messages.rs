@@ -173,7 +173,7 @@ pub(super) async fn read(
     while let Some(result) = results.next().await {
         merged.add(result)?;
     }
-    let answer = merged.into_answer(&console, context, &caller).await;
+    let answer = merged.into_answer(&console, context, &caller, &name).await;
     if context.quotas.is_limited(QuotaKind::Fetch, &caller.principal, CLIENT_ID) {
         count(answer.0["messages"].to_string().len() as u64);
     }
@@ -274,12 +274,18 @@ impl<'a> Merged<'a> {
         Ok(())
     }
 
-    async fn into_answer(mut self, console: &Console, context: &BrokerContext, caller: &Caller) -> Json {
+    async fn into_answer(
+        mut self,
+        console: &Console,
+        context: &BrokerContext,
+        caller: &Caller,
+        topic: &str,
+    ) -> Json {
         let mut messages: Vec<Value> = self.messages.iter().map(Message::shown).collect();
         // Everybody whom the registry lets in may read a schema by its id.
         if caller.identity(console).is_ok() {
             let encoded: Vec<_> = self.messages.iter_mut().map(Message::take_encoded).collect();
-            decoding::decode(console, context, &encoded, self.wanted.shown_bytes, &mut messages).await;
+            decoding::decode(console, context, topic, &encoded, self.wanted.shown_bytes, &mut messages).await;
         }
         self.positions.sort_by_key(|position| position["partition"].as_i64());
         Json(json!({

@@ -86,11 +86,10 @@ async fn bytes_of(
                 .map_err(|error| invalid(format!("is not valid JSON: {error}")))?;
             let (context, subject) = (console.context()?, format!("{topic}-{side}"));
             let latest = context.schema_version(identity, &subject, None).await?;
-            let mark = SchemaMark::Id(latest.id);
-            context.schemas.find(mark).await?;
+            let found = context.schemas.find(SchemaMark::Id(latest.id), &subject).await?;
             let mut bytes = framing::prefix(latest.id).to_vec();
             let encode = || {
-                let schema = context.schemas.parsed(mark, &mut Budget::default());
+                let schema = context.schemas.parsed(&found, &mut Budget::default());
                 schema.map(|schema| schema.encode_json(value, &mut bytes, &mut Budget::new(ENCODE_STEPS_MAX)))
             };
             let encoded = console.compute(encode).await?;

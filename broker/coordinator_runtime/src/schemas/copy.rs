@@ -4,8 +4,7 @@ use std::fmt::Display;
 
 use ottla_link::Counter;
 use ottla_link::log_limit::{LogLimit, cut};
-use ottla_registry::{Counts, Registry};
-use ottla_schema::framing::SchemaMark;
+use ottla_registry::{Counts, Located, Registry};
 use ottla_wire::between_brokers::ReadSchemas;
 use ottla_wire::records::{Batch, RecordError};
 use uuid::Uuid;
@@ -77,8 +76,8 @@ impl LocalCopy {
         Ok(())
     }
 
-    pub(super) fn cached(&self, mark: SchemaMark) -> Option<ParsedSchema> {
-        self.parsed.get(self.registry()?.serial(mark).ok()?)
+    pub(super) fn cached(&self, schema: &Located) -> Option<ParsedSchema> {
+        self.parsed.get(self.registry()?.serial(schema).ok()?)
     }
 }
 

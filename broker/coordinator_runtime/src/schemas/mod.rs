@@ -29,9 +29,9 @@ use ottla_link::control_runtime::aside;
 use ottla_link::{ControllerClient, ImageHandle};
 use ottla_metadata::config::get_i64;
 use ottla_partitions::ReplicaManager;
-use ottla_registry::{Reason, Refusal, Registry};
+use ottla_registry::{Located, Reason, Refusal, Registry};
+use ottla_schema::Budget;
 use ottla_schema::framing::SchemaMark;
-use ottla_schema::{Budget, SchemaType};
 use tokio::sync::{Mutex, RwLock, RwLockWriteGuard, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -44,6 +44,8 @@ use crate::peers::Peers;
 
 /// How long a request waits for a leader, and for its records to be committed.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long we wait for newer records before we use a schema that the subject of a record does not have.
+const GUESS_WAIT_MAX: Duration = Duration::from_millis(500);
 /// Requests that parse or compare schemas, or build long lists, at the same time.
 const COMPUTATIONS_MAX: u32 = 2;
 
@@ -129,24 +131,30 @@ impl SchemaService {
         self.copy.write().await
     }
 
-    /// The type of the schema that a record names. If this broker does not have the schema, it catches up first.
-    pub async fn find(&self, mark: SchemaMark) -> Result<SchemaType, Refusal> {
-        if let Some(Ok(schema_type)) = self.look(|registry| registry.schema_type(mark)).await {
-            return Ok(schema_type);
+    /// The schema that a record names; see [`Registry::locate`]. If this broker does not have it under `subject`, it catches up first.
+    pub async fn find(&self, mark: SchemaMark, subject: &str) -> Result<Located, Refusal> {
+        let locate = || self.look(|registry| registry.locate(mark, subject));
+        if let Some(Ok(found)) = locate().await {
+            // Many topics keep their schemas under other names, and must stay readable without a leader.
+            if !found.is_guess || self.progress.borrow().trouble.is_some() {
+                return Ok(found);
+            }
+            let _ = tokio::time::timeout(GUESS_WAIT_MAX, self.catch_up()).await;
+        } else {
+            tokio::time::timeout(REQUEST_TIMEOUT, self.catch_up()).await.map_err(|_| self.unavailable())?;
         }
-        tokio::time::timeout(REQUEST_TIMEOUT, self.catch_up()).await.map_err(|_| self.unavailable())?;
-        self.look(|registry| registry.schema_type(mark)).await.ok_or_else(loading)?
+        locate().await.ok_or_else(loading)?
     }
 
     /// Borrows a schema that [`Self::find`] has found. This blocks the thread and can take long, so call it in a turn to compute. Parsing
     /// is paid from `budget`.
-    pub fn parsed(&self, mark: SchemaMark, budget: &mut Budget) -> Result<ParsedSchema, Refusal> {
+    pub fn parsed(&self, found: &Located, budget: &mut Budget) -> Result<ParsedSchema, Refusal> {
         let copy = self.copy.blocking_read();
-        if let Some(schema) = copy.cached(mark) {
+        if let Some(schema) = copy.cached(found) {
             return Ok(schema);
         }
         let registry = copy.registry().ok_or_else(loading)?;
-        let (serial, source, cache) = (registry.serial(mark)?, registry.source(mark)?, copy.parsed.clone());
+        let (serial, source, cache) = (registry.serial(found)?, registry.source(found)?, copy.parsed.clone());
         // Otherwise new records would wait for the parser, and all readers would wait behind them.
         drop(copy);
         cache.parse(serial, &source, budget)

@@ -173,9 +173,11 @@ impl Judge<'_> {
     /// The name of the record's type, and the bytes after those that say it.
     fn record_name<'b>(&mut self, mark: SchemaMark, rest: &'b [u8]) -> Option<(String, &'b [u8])> {
         let schema = if self.patience == Patience::None {
-            self.service.copy.try_read().ok()?.cached(mark)
+            let copy = self.service.copy.try_read().ok()?;
+            copy.cached(&copy.registry()?.locate(mark, "").ok()?)
         } else {
-            self.service.parsed(mark, &mut self.budget).ok()
+            let found = self.service.copy.blocking_read().registry()?.locate(mark, "").ok()?;
+            self.service.parsed(&found, &mut self.budget).ok()
         }?;
         let has_indexes = schema.schema_type() == SchemaType::Protobuf;
         let (indexes, rest) = if has_indexes { framing::message_indexes(rest)? } else { (Vec::new(), rest) };

@@ -3,6 +3,7 @@
 //! A record that cannot be shown in the client's format is never skipped. Its partition stops in front of it.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 use std::time::Instant;
 
 use base64::Engine as _;
@@ -64,21 +65,12 @@ struct Entry {
 struct Used {
     records: usize,
     bytes: usize,
-    marks: HashSet<SchemaMark>,
+    marks: HashSet<Named>,
     is_full: bool,
 }
 
-/// The schemas of a page, after we have looked for them.
-struct Searched<'a> {
-    client: &'a Client,
-    missing: HashMap<SchemaMark, RestError>,
-}
-
-impl Schemas for Searched<'_> {
-    fn parsed(&self, mark: SchemaMark, budget: &mut Budget) -> Result<ParsedSchema> {
-        self.missing.get(&mark).map_or_else(|| self.client.parsed(mark, budget), |error| Err(error.clone()))
-    }
-}
+/// A topic, `key` or `value`, and a mark. The first two tell which context an id is from.
+type Named = (Arc<str>, &'static str, SchemaMark);
 
 impl Page {
     /// Fails if there is only an error to tell. Otherwise, a later read meets the error again.
@@ -110,12 +102,17 @@ impl Page {
         if client.hold(&mut held, used.bytes + used.records * size_of::<Entry>()).is_err() {
             return;
         }
-        let mut schemas = Searched { client, missing: HashMap::new() };
-        for mark in used.marks {
-            if let Err(refusal) = client.context.schemas.find(mark).await {
-                schemas.missing.insert(mark, refusal.into());
-            }
+        let mut found = HashMap::new();
+        for named in used.marks {
+            let (topic, side, mark) = &named;
+            let schema = client.context.schemas.find(*mark, &format!("{topic}-{side}")).await;
+            found.insert(named, schema.map_err(RestError::from));
         }
+        let schemas = |named: Named| match found.get(&named) {
+            Some(Ok(schema)) => client.parsed(schema, &mut Budget::default()),
+            Some(Err(error)) => Err(error.clone()),
+            None => Err(Code::UNREADABLE_RECORD.because("cannot find its schema")),
+        };
         client.compute(|| self.write(runs, options.format, &schemas)).await;
         drop(held);
         if client.hold(&mut self.held, self.json.len()).is_err() {
@@ -139,7 +136,7 @@ impl Page {
         (runs, used)
     }
 
-    fn write(&mut self, runs: Vec<Run>, format: Format, schemas: &impl Schemas) {
+    fn write(&mut self, runs: Vec<Run>, format: Format, schemas: &impl Fn(Named) -> Result<ParsedSchema>) {
         let began = Instant::now();
         'runs: for Run { partition, entries, next } in runs {
             for entry in entries {
@@ -194,7 +191,7 @@ impl Run {
                     let key = record.key.map(|key| with_mark(&key, headers, KEY_HEADER));
                     let value = record.value.map(|value| with_mark(&value, headers, VALUE_HEADER));
                     let entry = Entry { offset: record.offset, key, value };
-                    if !used.take(&entry, options)? {
+                    if !used.take(&self.partition.0, &entry, options)? {
                         return Ok(());
                     }
                     self.next = Some(entry.offset.saturating_add(1));
@@ -218,7 +215,7 @@ fn with_mark(data: &[u8], headers: &[RecordHeader], name: &str) -> Bytes {
 
 impl Used {
     /// Counts an entry if it has room. The first always has.
-    fn take(&mut self, entry: &Entry, options: ReadOptions) -> Result<bool> {
+    fn take(&mut self, topic: &Arc<str>, entry: &Entry, options: ReadOptions) -> Result<bool> {
         let fields = || entry.key.iter().chain(&entry.value);
         let bytes: usize = fields().map(Bytes::len).sum();
         if bytes > BODY_BYTES_MAX {
@@ -234,7 +231,10 @@ impl Used {
             self.records += 1;
             self.bytes += bytes;
             if let Format::Schema(_) = options.format {
-                self.marks.extend(fields().filter_map(|field| Some(framing::split(field)?.0)));
+                for (side, field) in [("key", &entry.key), ("value", &entry.value)] {
+                    let framed = field.as_deref().and_then(framing::split);
+                    self.marks.extend(framed.map(|(mark, _)| (Arc::clone(topic), side, mark)));
+                }
             }
         }
         Ok(!self.is_full)
@@ -246,13 +246,14 @@ impl Entry {
         &self,
         (topic, index): &TopicPartition,
         format: Format,
-        schemas: &impl Schemas,
+        schemas: &impl Fn(Named) -> Result<ParsedSchema>,
         out: &mut Vec<u8>,
     ) -> Result<()> {
+        let schema_of = |side| move |mark| schemas((Arc::clone(topic), side, mark));
         out.extend_from_slice(b"{\"topic\":");
         json::write(&**topic, out);
         out.extend_from_slice(b",\"key\":");
-        if let Err(error) = write_field(self.key.as_deref(), format, schemas, out) {
+        if let Err(error) = write_field(self.key.as_deref(), format, schema_of("key"), out) {
             // Many topics have plain text as keys, whatever their values are.
             let plain = self
                 .key
@@ -262,7 +263,7 @@ impl Entry {
             json::write(plain.ok_or_else(|| error.about("key"))?, out);
         }
         out.extend_from_slice(b",\"value\":");
-        write_field(self.value.as_deref(), format, schemas, out)?;
+        write_field(self.value.as_deref(), format, schema_of("value"), out)?;
         out.extend_from_slice(format!(",\"partition\":{index},\"offset\":{}}}", self.offset).as_bytes());
         Ok(())
     }
@@ -272,7 +273,7 @@ impl Entry {
 fn write_field(
     field: Option<&[u8]>,
     format: Format,
-    schemas: &impl Schemas,
+    schema_of: impl FnOnce(SchemaMark) -> Result<ParsedSchema>,
     out: &mut Vec<u8>,
 ) -> Result<()> {
     let wrong = |why: &dyn std::fmt::Display| {
@@ -292,7 +293,7 @@ fn write_field(
         }
         (Some(bytes), Format::Schema(_)) => {
             let (mark, payload) = framing::split(bytes).ok_or_else(|| wrong(&"it has no schema ID"))?;
-            let schema = schemas.parsed(mark, &mut Budget::default())?;
+            let schema = schema_of(mark)?;
             let value = schema.decode_json(payload, &mut Budget::new(DECODE_STEPS_MAX));
             json::write(&value.map_err(|error| wrong(&error))?, out);
         }
@@ -344,8 +345,12 @@ mod tests {
 
     fn page(batches: Bytes, offset: i64, options: ReadOptions) -> Page {
         let mut page = Page::default();
-        let (runs, _) = page.unpack(fetched(batches, offset), options);
-        page.write(runs, options.format, &"\"long\"");
+        let (runs, used) = page.unpack(fetched(batches, offset), options);
+        page.write(runs, options.format, &|named| {
+            assert!(used.marks.contains(&named));
+            assert_eq!((&*named.0, named.1), ("t", "value"));
+            "\"long\"".parsed(&ottla_registry::Located::default(), &mut Budget::default())
+        });
         page
     }
 

@@ -146,7 +146,7 @@ async fn encoder(
         }
         (None, None) => return Ok(None),
     };
-    Encoder::of_schema(client, id, Some(format)).await.map(Some)
+    Encoder::of_schema(client, id, subject, Some(format)).await.map(Some)
 }
 
 /// The records and their size. The defaults of a schema can make them much larger than their JSON.

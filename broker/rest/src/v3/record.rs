@@ -235,18 +235,19 @@ impl<'a> Side<'a> {
             };
             (registered.id, Some(registered.version))
         };
+        let encoder = Encoder::of_schema(self.client, id, &subject, format).await?;
         let described =
             Described { subject: Some(subject), schema_id: Some(id), schema_version, ..Default::default() };
-        Ok((Encoder::of_schema(self.client, id, format).await?, described))
+        Ok((encoder, described))
     }
 
     async fn record_name(&self, field: &Field, format: Option<Format>) -> Result<String> {
         let name = match (field.schema_id, &field.schema, format) {
             (Some(id), ..) => {
-                let (schemas, mark) = (&self.client.context.schemas, SchemaMark::Id(id));
-                schemas.find(mark).await?;
+                let schemas = &self.client.context.schemas;
+                let found = schemas.find(SchemaMark::Id(id), "").await?;
                 let name =
-                    || schemas.parsed(mark, &mut Budget::default()).map(|schema| schema.record_name(&[]));
+                    || schemas.parsed(&found, &mut Budget::default()).map(|schema| schema.record_name(&[]));
                 self.client.compute(name).await?
             }
             (_, Some(text), Some(Format::Schema(schema_type))) => {
@@ -291,7 +292,7 @@ mod tests {
             r#"{{"type": "array", "items": {{"type": "record", "name": "R", "fields": [{field}]}}}}"#
         );
         let side = |text: &str| Prepared {
-            encoder: Encoder::Schema { id: 7, schema_type: ottla_schema::SchemaType::Avro },
+            encoder: Encoder::Schema(ottla_registry::Located { id: 7, ..Default::default() }),
             data: Some(RawValue::from_string(text.to_owned()).unwrap()),
             described: Described::default(),
         };
