@@ -1,4 +1,4 @@
-//! Verifies client certificates: everything that rustls accepts, and certificates of version 1.
+//! Verifies client certificates: as rustls does, but with the key usage of authorities, and with certificates of version 1.
 
 use std::sync::Arc;
 
@@ -53,6 +53,10 @@ impl ClientCertVerifier for Verifier {
         // rustls would follow every way through what the client has sent.
         let mut refused = None;
         for chain in chains::to_trusted(certificate, sent, &self.roots) {
+            // rustls does not look at the key usage of authorities.
+            if !chain.iter().all(|authority| version1::key_may_sign(authority)) {
+                continue;
+            }
             match self.newer.verify_client_cert(certificate, &chain, now) {
                 Ok(verified) => return Ok(verified),
                 Err(error) => refused = Some(error),

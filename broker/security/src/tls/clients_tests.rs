@@ -132,6 +132,22 @@ fn a_client_may_send_more_than_it_needs() {
 }
 
 #[test]
+fn an_authority_whose_key_usage_forbids_it_cannot_sign_for_clients() {
+    use rcgen::KeyUsagePurpose::{DigitalSignature, KeyCertSign};
+    let root = authority("root");
+    for (uses, is_let_in) in
+        [(vec![], true), (vec![DigitalSignature, KeyCertSign], true), (vec![DigitalSignature], false)]
+    {
+        let mut params = params("sub");
+        params.key_usages = uses;
+        let sub = CertifiedIssuer::signed_by(params, KeyPair::generate().unwrap(), &root).unwrap();
+        assert_eq!(check(&der([&root]), &client(&sub), &der([&sub])).0, is_let_in);
+        let lower = below(&sub, "lower");
+        assert_eq!(check(&der([&root]), &client(&lower), &der([&lower, &sub])).0, is_let_in);
+    }
+}
+
+#[test]
 fn nodes_do_not_lock_each_other_out() {
     let (root, other) = (authority("root"), authority("other"));
     let node = |trusted: &Authority, client_auth: &str| {

@@ -20,6 +20,7 @@ const GENERALIZED_TIME: u8 = 0x18;
 const VERSION: u8 = 0xa0;
 /// \[3\]
 const EXTENSIONS: u8 = 0xa3;
+const KEY_USAGE: &[u8] = &[0x55, 0x1d, 0x0f];
 
 /// Whether a certificate is of version 1, and everything here applies.
 pub(super) fn is_version1(certificate: &[u8]) -> bool {
@@ -107,11 +108,7 @@ fn allows_signing(extensions: &Value<'_>, below: usize) -> Option<()> {
                     (below <= most).then_some(())?;
                 }
             }
-            // Use of the key: bit 5 signs certificates.
-            [0x55, 0x1d, 0x0f] => {
-                let uses = Reader::new(value).expect(BITS)?.content;
-                uses.get(1).filter(|first| *first & 0x04 != 0)?;
-            }
+            KEY_USAGE => has_certificate_signing(value).then_some(())?,
             // Constraints of names, and uses that certificates below are held to.
             [0x55, 0x1d, 0x1e | 0x25] => return None,
             _ if is_critical => return None,
@@ -119,6 +116,30 @@ fn allows_signing(extensions: &Value<'_>, below: usize) -> Option<()> {
         }
     }
     is_authority.then_some(())
+}
+
+/// Whether the value of a key usage extension has bit 5, `keyCertSign`.
+fn has_certificate_signing(value: &[u8]) -> bool {
+    let uses = Reader::new(value).expect(BITS);
+    uses.and_then(|uses| uses.content.get(1)).is_some_and(|first| first & 0x04 != 0)
+}
+
+/// Whether the key usage of an authority lets it sign certificates. Without that extension, it may do anything.
+pub(super) fn key_may_sign(authority: &[u8]) -> bool {
+    let check = || {
+        let mut all = Certificate::read(authority)?.extensions?.inner().expect(SEQUENCE)?.inner();
+        while all.peek().is_some() {
+            let mut parts = all.expect(SEQUENCE)?.inner();
+            if parts.expect(OID)?.content == KEY_USAGE {
+                if parts.peek() == Some(BOOLEAN) {
+                    parts.next()?;
+                }
+                return Some(has_certificate_signing(parts.expect(OCTETS)?.content));
+            }
+        }
+        Some(true)
+    };
+    check().unwrap_or(false)
 }
 
 /// The whole bytes of a string of bits.
