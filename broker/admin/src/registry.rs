@@ -12,8 +12,7 @@ use bytes::Bytes;
 use ottla_api::context::BrokerContext;
 use ottla_api::identity::Identity;
 use ottla_registry::{BODY_BYTES_MAX, Call, Reason, Refusal};
-use ottla_security::turns::{Asker, Turns};
-use tokio::sync::Semaphore;
+use ottla_security::turns::{Asker, Capacity, Turns};
 
 /// Types of responses; we prefer the first.
 const MEDIA_TYPES: [&str; 3] =
@@ -26,14 +25,14 @@ const BODIES_KIB_MAX: usize = 256 << 10;
 struct Port {
     context: Arc<BrokerContext>,
     /// A permit for each KiB of a body.
-    bodies: Semaphore,
+    bodies: Capacity,
     /// The same for each client.
     clients: Turns,
 }
 
 /// All paths of the registry. Requests must have an [`Identity`] in their extensions.
 pub fn router(context: Arc<BrokerContext>) -> Router {
-    let port = Port { context, bodies: Semaphore::new(BODIES_KIB_MAX), clients: Turns::default() };
+    let port = Port { context, bodies: Capacity::new(BODIES_KIB_MAX), clients: Turns::default() };
     Router::new().fallback(respond).with_state(Arc::new(port))
 }
 
@@ -74,11 +73,9 @@ impl Port {
         let stated = body.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
         let bytes = stated.unwrap_or(usize::MAX).min(BODY_BYTES_MAX);
         let busy = || Reason::TooManyRequests.because("Too many large requests are in progress: try again");
-        let _of_client = self.clients.wait_with(&Asker::from(identity), bytes).ok_or_else(busy)?;
-        let _of_all = self
-            .bodies
-            .try_acquire_many(u32::try_from(bytes >> 10).unwrap_or(u32::MAX))
-            .map_err(|_| busy())?;
+        let asker = Asker::from(identity);
+        let _of_client = self.clients.wait_with(&asker, bytes).ok_or_else(busy)?;
+        let _of_all = self.bodies.try_take(&asker, bytes >> 10).ok_or_else(busy)?;
         call.body = tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, BODY_BYTES_MAX))
             .await
             .map_err(|_| Reason::SlowRequest.because("The request body did not arrive in time"))?

@@ -10,7 +10,7 @@ use ottla_api::relay::CLIENT_ID;
 use ottla_link::control_runtime::aside;
 use ottla_metadata::image::{MetadataImage, PartitionImage, TopicImage};
 use ottla_security::memory::{Charge, Memory};
-use ottla_security::turns::Asker;
+use ottla_security::turns::{Asker, Taken};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::Request;
 use tokio::sync::OwnedSemaphorePermit;
@@ -39,7 +39,7 @@ pub(crate) struct Client {
 #[derive(Default)]
 pub(crate) struct Held {
     bytes: usize,
-    parts: Vec<(OwnedSemaphorePermit, Option<Charge>)>,
+    parts: Vec<((OwnedSemaphorePermit, Taken), Option<Charge>)>,
 }
 
 impl Client {
@@ -148,7 +148,12 @@ impl Client {
 
     /// Whether it is worth fetching so many bytes, which are counted only when they have arrived.
     pub(crate) fn has_room(&self, bytes: usize) -> bool {
-        !Memory::of_process().is_full_of_requests() && self.node.turns.wait_with(&self.asker, bytes).is_some()
+        !Memory::of_process().is_full_of_requests() && self.take_memory(bytes).is_some()
+    }
+
+    /// Counts bytes for the client and for its user.
+    fn take_memory(&self, bytes: usize) -> Option<(OwnedSemaphorePermit, Taken)> {
+        self.node.turns.wait_with(&self.asker, bytes).zip(self.node.memory.try_take(&self.asker, bytes >> 10))
     }
 
     /// Makes `held` count `bytes` in all. A small difference is not counted, so small requests work when memory is short.
@@ -158,9 +163,7 @@ impl Client {
             return Ok(());
         }
         let memory = Memory::of_process();
-        let Some(permit) =
-            self.node.turns.wait_with(&self.asker, more).filter(|_| !memory.is_full_of_requests())
-        else {
+        let Some(permit) = self.take_memory(more).filter(|_| !memory.is_full_of_requests()) else {
             return Err(Code::TOO_MANY.because("too many large requests are in progress; try again later"));
         };
         held.parts.push((permit, memory.charge(more)));

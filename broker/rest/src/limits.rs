@@ -40,6 +40,8 @@ pub(crate) const REQUESTS_PER_CLIENT_MAX: usize = 256;
 pub(crate) const RELAYS_MAX: usize = 1_024;
 /// And those of one user at one address.
 pub(crate) const RELAYS_PER_CLIENT_MAX: usize = 128;
+/// Bytes that users share for large requests, even if `ottla.network.memory.bytes` is less: the largest must fit into a user's part.
+pub(crate) const MEMORY_BYTES_MIN: usize = 128 << 20;
 /// Users or clients that a node remembers before it forgets the idle ones.
 pub(crate) const CLIENTS_KEPT: usize = 1_000;
 /// Producer IDs that are kept for a user's next requests.

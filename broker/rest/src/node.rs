@@ -1,16 +1,18 @@
 //! What all HTTP clients of a node share.
 
 use std::collections::HashMap;
-use std::hash::Hash;
 use std::sync::{Arc, Weak};
 
 use ottla_api::BrokerContext;
-use ottla_security::turns::{Asker, Turns};
+use ottla_security::memory::Memory;
+use ottla_security::turns::{Asker, Capacity, Taken, Turns};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::error::{Code, RestError, Result};
-use crate::limits::{CLIENTS_KEPT, RELAYS_MAX, RELAYS_PER_CLIENT_MAX, REQUESTS_MAX, REQUESTS_PER_CLIENT_MAX};
+use crate::limits::{
+    CLIENTS_KEPT, MEMORY_BYTES_MIN, RELAYS_MAX, RELAYS_PER_CLIENT_MAX, REQUESTS_MAX, REQUESTS_PER_CLIENT_MAX,
+};
 use crate::metrics::Metrics;
 use crate::producer::Producer;
 use crate::throttle::Throttle;
@@ -20,6 +22,8 @@ pub(crate) struct Node {
     pub(crate) relays: Places,
     /// For long computing, and for counting the memory of each client.
     pub(crate) turns: Turns,
+    /// A permit for each KiB of large requests and responses.
+    pub(crate) memory: Capacity,
     pub(crate) metrics: Metrics,
     users: Mutex<HashMap<String, Arc<User>>>,
 }
@@ -44,6 +48,7 @@ impl Node {
             requests: Places::new(REQUESTS_MAX, REQUESTS_PER_CLIENT_MAX),
             relays: Places::new(RELAYS_MAX, RELAYS_PER_CLIENT_MAX),
             turns: Turns::default(),
+            memory: Capacity::new(Memory::of_process().max().max(MEMORY_BYTES_MIN) >> 10),
             metrics: Metrics::default(),
             users: Mutex::default(),
         });
@@ -60,22 +65,22 @@ impl Node {
     }
 }
 
-/// A number of places, of which one client can have only some.
-pub(crate) struct Places<Key = Asker> {
-    all: Arc<Semaphore>,
+/// A number of places, of which one client, and one user, can have only some.
+pub(crate) struct Places {
+    all: Capacity,
     per_client: usize,
-    clients: Mutex<HashMap<Key, Arc<Semaphore>>>,
+    clients: Mutex<HashMap<Asker, Arc<Semaphore>>>,
 }
 
 /// A place is free again when this is dropped.
-pub(crate) type Place = [OwnedSemaphorePermit; 2];
+pub(crate) type Place = (OwnedSemaphorePermit, Taken);
 
-impl<Key: Hash + Eq + Clone> Places<Key> {
+impl Places {
     pub(crate) fn new(all: usize, per_client: usize) -> Self {
-        Self { all: Arc::new(Semaphore::new(all)), per_client, clients: Mutex::default() }
+        Self { all: Capacity::new(all), per_client, clients: Mutex::default() }
     }
 
-    fn of(&self, client: &Key) -> Arc<Semaphore> {
+    fn of(&self, client: &Asker) -> Arc<Semaphore> {
         let mut clients = self.clients.lock();
         if clients.len() >= CLIENTS_KEPT && !clients.contains_key(client) {
             clients.retain(|_, places| Arc::strong_count(places) > 1);
@@ -84,15 +89,15 @@ impl<Key: Hash + Eq + Clone> Places<Key> {
     }
 
     /// Takes a place if one is free. `what` names the things that take places, for the error.
-    pub(crate) fn take(&self, client: &Key, what: &str) -> Result<Place> {
+    pub(crate) fn take(&self, client: &Asker, what: &str) -> Result<Place> {
         let full = |who| Code::TOO_MANY.because(format!("this {who} has too many {what}"));
         let own = self.of(client).try_acquire_owned().map_err(|_| full("client"))?;
-        Ok([own, Arc::clone(&self.all).try_acquire_owned().map_err(|_| full("node"))?])
+        Ok((own, self.all.try_take(client, 1).ok_or_else(|| full("node"))?))
     }
 
-    pub(crate) async fn wait(&self, client: &Key) -> Result<Place> {
+    pub(crate) async fn wait(&self, client: &Asker) -> Result<Place> {
         let own = self.of(client).acquire_owned().await.map_err(|_| RestError::stopping())?;
-        Ok([own, Arc::clone(&self.all).acquire_owned().await.map_err(|_| RestError::stopping())?])
+        Ok((own, self.all.take(client).await.map_err(|_| RestError::stopping())?))
     }
 }
 
@@ -100,18 +105,33 @@ impl<Key: Hash + Eq + Clone> Places<Key> {
 mod tests {
     use super::*;
 
+    fn eve(host: usize) -> Asker {
+        Asker::new("User:eve", host)
+    }
+
+    #[test]
+    fn one_user_cannot_take_all_places_from_many_addresses() {
+        let places = Places::new(8, 1);
+        let held: Vec<_> = (0..8).filter_map(|host| places.take(&eve(host), "things").ok()).collect();
+        assert_eq!(held.len(), 6);
+        assert!(places.take(&Asker::new("User:bob", 0), "things").is_ok());
+    }
+
     #[test]
     fn one_client_cannot_take_all_places_and_only_idle_clients_are_forgotten() {
         let places = Places::new(2, 1);
-        let first = places.take(&0, "things").unwrap();
+        let first = places.take(&eve(0), "things").unwrap();
         for client in 1..3 * CLIENTS_KEPT {
-            drop(places.take(&client, "things").unwrap());
+            drop(places.take(&eve(client), "things").unwrap());
         }
         assert!(places.clients.lock().len() <= CLIENTS_KEPT);
-        assert_eq!(places.take(&0, "things").unwrap_err().to_string(), "this client has too many things");
-        let _second = places.take(&1, "things").unwrap();
-        assert_eq!(places.take(&2, "things").unwrap_err().to_string(), "this node has too many things");
+        assert_eq!(
+            places.take(&eve(0), "things").unwrap_err().to_string(),
+            "this client has too many things"
+        );
+        let _second = places.take(&eve(1), "things").unwrap();
+        assert_eq!(places.take(&eve(2), "things").unwrap_err().to_string(), "this node has too many things");
         drop(first);
-        assert!(places.take(&2, "things").is_ok());
+        assert!(places.take(&eve(2), "things").is_ok());
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Nobody waits for this memory, because a few clients could then stop all others. At the limit, the connection that has held its part for
 //! the longest time is closed. If some clients hold very much, it is a connection of the one that holds the most. A client is a user at
-//! one address.
+//! one address, written as the address, a space and the user. A user with more than three quarters at all its addresses goes first.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -10,6 +10,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
+
+use super::turns::user_share;
 
 /// A client holds very much if it has more than this part of the limit.
 pub(super) const LARGE_SHARE: usize = 16;
@@ -60,7 +62,7 @@ impl Holdings {
         account.parts.insert(number, (bytes, close.clone()));
         let mut closed = 0;
         while accounts.bytes > bytes_max.max(bytes)
-            && let Some(close) = accounts.make_room(bytes_max / LARGE_SHARE)
+            && let Some(close) = accounts.make_room(bytes_max)
         {
             closed += usize::from(!close.is_cancelled());
             close.cancel();
@@ -79,12 +81,17 @@ impl Holdings {
 
 impl Accounts {
     /// Looks at every client, but only at the limit, and each time costs somebody a connection.
-    fn make_room(&mut self, usual_bytes_max: usize) -> Option<CancellationToken> {
+    fn make_room(&mut self, bytes_max: usize) -> Option<CancellationToken> {
+        let mut by_user = HashMap::<&str, usize>::new();
+        for (client, account) in &self.by_client {
+            *by_user.entry(user_of(client)).or_default() += account.bytes;
+        }
         let oldest = self.by_client.iter().filter_map(|(client, account)| {
-            let excess_bytes = account.bytes.saturating_sub(usual_bytes_max);
-            Some((excess_bytes, Reverse(*account.parts.first_key_value()?.0), client))
+            let excess_bytes = account.bytes.saturating_sub(bytes_max / LARGE_SHARE);
+            let is_greedy = by_user.get(user_of(client)).is_some_and(|bytes| *bytes > user_share(bytes_max));
+            Some((is_greedy, excess_bytes, Reverse(*account.parts.first_key_value()?.0), client))
         });
-        let (_, Reverse(number), client) = oldest.max()?;
+        let (_, _, Reverse(number), client) = oldest.max()?;
         self.remove(&Arc::clone(client), number)
     }
 
@@ -98,6 +105,10 @@ impl Accounts {
         }
         Some(close)
     }
+}
+
+fn user_of(client: &str) -> &str {
+    client.split_once(' ').map_or(client, |(_, user)| user)
 }
 
 impl Drop for Holding {
@@ -136,6 +147,14 @@ mod tests {
         let mut parts = names.each_ref().map(|name| (name.as_str(), 5));
         parts[20].1 = 6;
         assert_eq!(closed(parts), std::array::from_fn(|number| number < 2), "the oldest go, not the largest");
+    }
+
+    #[test]
+    fn a_user_with_little_at_each_of_many_addresses_makes_room() {
+        let names: [String; 20] = std::array::from_fn(|number| format!("10.0.0.{number} User:eve"));
+        let mut parts = names.each_ref().map(|name| (name.as_str(), 5));
+        parts[0] = ("10.0.0.0 User:bob", 10);
+        assert_eq!(closed(parts), std::array::from_fn(|number| number == 1));
     }
 
     #[test]

@@ -82,7 +82,8 @@ impl Memory {
         self.max.store(bytes, Ordering::Relaxed);
     }
 
-    pub(super) fn max(&self) -> usize {
+    /// See [`Self::set_max`].
+    pub fn max(&self) -> usize {
         self.max.load(Ordering::Relaxed)
     }
 

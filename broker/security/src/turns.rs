@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::{AcquireError, Notify, OwnedSemaphorePermit, Semaphore};
 
 use crate::entrance::network;
+use crate::principal::ANONYMOUS;
 
 /// Semaphores of clients that are kept before those that nobody uses are forgotten.
 const SEMAPHORES_KEPT: usize = 1_000;
@@ -44,6 +45,12 @@ impl Asker {
     pub fn stranger(address: IpAddr) -> Self {
         Self::new("", network(address))
     }
+
+    /// Its user at all addresses. `None`: it has not signed in, so it can be anybody.
+    fn everywhere(&self) -> Option<Self> {
+        let is_anybody = self.user.is_empty() || self.user.strip_prefix("User:") == Some(ANONYMOUS);
+        (!is_anybody).then(|| Self::new(&self.user, ""))
+    }
 }
 
 /// A semaphore for each client. Those that nobody uses are forgotten.
@@ -75,6 +82,55 @@ impl ByAsker {
     }
 }
 
+/// The part of a node's limit that one user can have: three quarters. If all applications share a user, they lose little.
+pub(super) fn user_share(all: usize) -> usize {
+    all - all / 4
+}
+
+/// Permits of a whole node. A user who has signed in leaves a quarter of them to others, however many addresses it has.
+#[derive(Debug)]
+pub struct Capacity {
+    all: Arc<Semaphore>,
+    users: ByAsker,
+}
+
+/// Permits of a [`Capacity`]. They are free again when this is dropped.
+#[derive(Debug)]
+pub struct Taken {
+    _of_all: OwnedSemaphorePermit,
+    _of_user: Option<OwnedSemaphorePermit>,
+}
+
+impl Capacity {
+    /// So many permits for all users together.
+    pub fn new(all: usize) -> Self {
+        Self { all: Arc::new(Semaphore::new(all)), users: ByAsker::new(user_share(all)) }
+    }
+
+    /// `None`: the node or the user has too few left.
+    pub fn try_take(&self, asker: &Asker, permits: usize) -> Option<Taken> {
+        let permits = u32::try_from(permits).ok()?;
+        let of_user = asker.everywhere().map(|user| self.users.of(&user).try_acquire_many_owned(permits));
+        let of_user = of_user.transpose().ok()?;
+        Some(Taken {
+            _of_all: Arc::clone(&self.all).try_acquire_many_owned(permits).ok()?,
+            _of_user: of_user,
+        })
+    }
+
+    /// Waits for one permit. What exceeds a user's share waits in the user's own queue, where it is not ahead of others.
+    pub async fn take(&self, asker: &Asker) -> Result<Taken, AcquireError> {
+        let of_user = match asker.everywhere() {
+            Some(user) => Some(self.users.of(&user).acquire_owned().await?),
+            None => None,
+        };
+        Ok(Taken { _of_all: Arc::clone(&self.all).acquire_owned().await?, _of_user: of_user })
+    }
+}
+
+/// A client's place in its own queue, and its turn. Both end when this is dropped.
+pub type Turn = (OwnedSemaphorePermit, Taken);
+
 /// Tells [`Turns::step_by_step`] that its work needs another turn.
 #[derive(Default)]
 struct CanGoOn(Notify);
@@ -89,7 +145,7 @@ impl Wake for CanGoOn {
 #[derive(Debug)]
 pub struct Turns {
     /// Permits: whose turns it is.
-    turn: Arc<Semaphore>,
+    turn: Capacity,
     /// Permits: who waits for the client's next turns.
     queues: ByAsker,
     /// A permit for each KiB of requests that wait.
@@ -134,16 +190,17 @@ impl Turns {
 
     /// So many turns at the same time, and so many of one client.
     pub fn new(at_once: usize, of_one_client: usize) -> Self {
+        let users = ByAsker::new(user_share(at_once).max(of_one_client));
         Self {
-            turn: Arc::new(Semaphore::new(at_once)),
+            turn: Capacity { users, ..Capacity::new(at_once) },
             queues: ByAsker::new(of_one_client),
             waiting: ByAsker::new(WAITING_KIB_MAX as usize),
         }
     }
 
     /// Waits for a place in the client's own queue, and then for a turn. The turn ends with the permits.
-    pub async fn take(&self, asker: &Asker) -> Result<[OwnedSemaphorePermit; 2], AcquireError> {
-        Ok([self.first_in_queue(asker).await?, self.next().await?])
+    pub async fn take(&self, asker: &Asker) -> Result<Turn, AcquireError> {
+        Ok((self.first_in_queue(asker).await?, self.turn.take(asker).await?))
     }
 
     /// Runs work that both computes and waits for its client, such as a TLS handshake. Each step needs a turn; waiting does not.
@@ -181,7 +238,7 @@ impl Turns {
 
     /// Waits for the next turn. It ends with the permit.
     pub async fn next(&self) -> Result<OwnedSemaphorePermit, AcquireError> {
-        Arc::clone(&self.turn).acquire_owned().await
+        Arc::clone(&self.turn.all).acquire_owned().await
     }
 }
 
@@ -245,6 +302,22 @@ mod tests {
         let of_eve: Vec<_> = (0..1_000).filter_map(|number| begin("User:eve", number % 10)).collect();
         assert_eq!(of_eve.len(), 10 * WAITS_PER_CLIENT_MAX);
         assert!(begin("User:bob", 0).is_some());
+    }
+
+    #[test]
+    fn a_user_with_many_addresses_leaves_a_quarter_to_others() {
+        let bob = Asker::new("User:bob", 0);
+        for (user, expected) in [("User:eve", 24), ("User:ANONYMOUS", 32), ("", 32)] {
+            let (turns, capacity) = (Turns::new(32, 8), Capacity::new(64));
+            let askers = || (0..100).map(|host| Asker::new(user, host));
+            let begun: Vec<_> = askers().filter_map(|asker| turns.take(&asker).now_or_never()).collect();
+            let taken: Vec<_> = askers().filter_map(|asker| capacity.try_take(&asker, 2)).collect();
+            assert_eq!((begun.len(), taken.len()), (expected, expected), "{user}");
+            assert_eq!(turns.take(&bob).now_or_never().is_some(), expected < 32);
+            assert_eq!(capacity.try_take(&bob, 16).is_some(), expected < 32);
+            drop(taken);
+            assert!(capacity.try_take(&Asker::new(user, 0), 48).is_some());
+        }
     }
 
     #[test]

@@ -18,9 +18,8 @@ use futures_util::StreamExt;
 use ottla_api::handlers::authorization::Operation;
 use ottla_api::identity::Identity;
 use ottla_security::entrance::network;
-use ottla_security::turns::{Asker, Turns};
+use ottla_security::turns::{Asker, Capacity, Turns};
 use ottla_security::{GrpcCaller, NodeLogin, Principal, Unread};
-use tokio::sync::Semaphore;
 use tonic::Status;
 use tonic::service::Routes;
 
@@ -99,7 +98,7 @@ async fn limit(State(clients): State<Arc<Clients>>, request: Request) -> Result<
 struct Unfinished {
     request_bytes_max: usize,
     /// A permit for each KiB.
-    all: Arc<Semaphore>,
+    all: Capacity,
     by_client: Turns,
 }
 
@@ -107,7 +106,7 @@ impl Unfinished {
     fn new(request_bytes_max: usize) -> Arc<Self> {
         Arc::new(Self {
             request_bytes_max,
-            all: Arc::new(Semaphore::new(UNFINISHED_KIB_MAX)),
+            all: Capacity::new(UNFINISHED_KIB_MAX),
             by_client: Turns::default(),
         })
     }
@@ -124,11 +123,8 @@ impl Unfinished {
                     self.request_bytes_max
                 )));
             }
-            let kib = u32::try_from(part.len().div_ceil(1024)).unwrap_or(u32::MAX);
-            let both = self
-                .by_client
-                .wait_with(&client, part.len())
-                .zip(Arc::clone(&self.all).try_acquire_many_owned(kib).ok());
+            let kib = part.len().div_ceil(1024);
+            let both = self.by_client.wait_with(&client, part.len()).zip(self.all.try_take(&client, kib));
             permits.push(
                 both.ok_or_else(|| Status::resource_exhausted("too many large requests are in progress"))?,
             );

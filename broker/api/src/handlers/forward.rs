@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use ottla_link::{Decided, Question, SubmitError};
 use ottla_metadata::decide::{self, ITEMS_MAX};
-use ottla_security::turns::{Asker, Turns};
+use ottla_security::turns::{Asker, Turn, Turns};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use super::Call;
@@ -98,12 +97,7 @@ impl From<&Call> for Requester {
 
 impl Requester {
     /// `None`: too much of this client waits already, or the turn did not come in time.
-    async fn turn(
-        &self,
-        turns: &Turns,
-        command_bytes: usize,
-        patience: Duration,
-    ) -> Option<[OwnedSemaphorePermit; 2]> {
+    async fn turn(&self, turns: &Turns, command_bytes: usize, patience: Duration) -> Option<Turn> {
         let bytes = self.request_bytes.max(command_bytes);
         let memory_bytes = 2 * bytes + (bytes / ITEM_BYTES_MIN).min(ITEMS_MAX) * ITEM_MEMORY_BYTES;
         let _waiting = turns.wait_with(&self.asker, memory_bytes)?;

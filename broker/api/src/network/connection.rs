@@ -18,7 +18,7 @@ use ottla_security::holdings::Holding;
 use ottla_security::memory::{Memory, STALL_BYTES, STALL_LOOK};
 use ottla_security::principal_mapping::CertifiedClient;
 use ottla_security::recipient::Recipient;
-use ottla_security::turns::{Asker, Turns};
+use ottla_security::turns::{self, Asker, Turns};
 use ottla_security::{ListenerSecurity, Principal};
 use ottla_wire::api::ApiKey;
 use tokio::io::AsyncWriteExt;
@@ -613,7 +613,7 @@ fn is_large(frame: &[u8]) -> bool {
 }
 
 /// Waits until it is a large request's turn: half of the cores work on them at most, and each client has one turn at a time.
-async fn large_turn(principal: &Principal, address: IpAddr) -> Option<[OwnedSemaphorePermit; 2]> {
+async fn large_turn(principal: &Principal, address: IpAddr) -> Option<turns::Turn> {
     static TURNS: LazyLock<Turns> = LazyLock::new(|| {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Turns::new((cores / 2).max(1), 1)

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use ottla_api::BrokerContext;
 use ottla_metadata::config::get_i64;
+use ottla_security::turns::Asker;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -25,7 +26,7 @@ type Key = [String; 3];
 
 pub(crate) struct Instances {
     all: Mutex<HashMap<Key, Arc<Instance>>>,
-    places: Places<String>,
+    places: Places,
     idle_max: Duration,
     tasks: TaskTracker,
     stop: CancellationToken,
@@ -83,9 +84,9 @@ impl Instances {
         };
         // Only their addresses tell anonymous clients apart.
         let user = if identity.principal.is_anonymous() {
-            identity.host.to_string()
+            client.asker.clone()
         } else {
-            identity.principal.to_string()
+            Asker::new(&identity.principal, "")
         };
         let place =
             self.places.take(&user, "consumer instances; delete some, or raise ottla.rest.consumers.max")?;
