@@ -15,12 +15,16 @@ use ottla_proto::admin::recover_tier_request::Step;
 use ottla_proto::admin::{
     RecoverTierReply, RecoverTierRequest, RecoveredPartition, RecoveredTopic, UnreadableRecords,
 };
-use ottla_proto::controller::{CreateAcls, CreateTopics, RestoreTopics, RestoredTopic};
+use ottla_proto::controller::{
+    AlterConfigs, ConfigAlteration, CreateAcls, CreateTopics, RestoreTopics, RestoredTopic,
+};
+use ottla_proto::metadata::ConfigRecord;
 use ottla_proto::tier::{Catalog, CatalogTopic, Group, Recovered};
 use ottla_security::Principal;
 use ottla_tier::{Extent, Notes, TopicFolder};
 use ottla_tier_store::{Origin, StoreError, TierStore};
 use ottla_wire::error_code::ErrorCode;
+use prost::Message;
 use tonic::{Code, Status};
 use uuid::Uuid;
 
@@ -30,6 +34,12 @@ use super::{AdminService, status};
 const TOPICS_AT_ONCE: usize = 16;
 /// Partitions, ACLs, quotas or resources with settings in one command to the controller.
 const ITEMS_MAX: usize = 1_000;
+/// Bytes of the records that one command writes, roughly. The controller refuses eight times as many.
+const COMMAND_BYTES_MAX: usize = 1 << 20;
+/// Bytes of the reply. The command line takes 256 MiB, and the rest is room for the warning about groups that do not fit.
+const REPLY_BYTES_MAX: usize = 255 << 20;
+/// Groups that this warning names.
+const NAMED_GROUPS_MAX: usize = 20;
 /// Ranges of missing records that the reply names for one partition.
 const MISSING_MAX: usize = 10;
 
@@ -45,6 +55,72 @@ fn of_store(error: StoreError) -> Status {
     };
     drop(error);
     status(Code::FailedPrecondition, ErrorCode::KafkaStorageError, &message, hint)
+}
+
+/// Each name with the reason, if the controller has refused their command for its size: repeating the recovery would not help then.
+/// Any other error stops the recovery.
+fn all_refused(names: Vec<String>, error: Status) -> Result<Vec<(String, String)>, Status> {
+    let code = error.metadata().get("ottla-error-code").and_then(|code| code.to_str().ok());
+    if code != Some(ErrorCode::PolicyViolation.name()) {
+        return Err(error);
+    }
+    Ok(names.into_iter().map(|name| (name, error.message().to_owned())).collect())
+}
+
+/// Splits a list into commands, in order. `size` gives the items and the bytes of an entry. One that exceeds a limit goes alone.
+fn portions<T>(all: impl IntoIterator<Item = T>, size: impl Fn(&T) -> (usize, usize)) -> Vec<Vec<T>> {
+    let mut portions: Vec<Vec<T>> = Vec::new();
+    let mut used = (0, 0);
+    for one in all {
+        let (items, bytes) = size(&one);
+        used = (used.0 + items, used.1 + bytes);
+        if let Some(last) = portions.last_mut().filter(|_| used.0 <= ITEMS_MAX && used.1 <= COMMAND_BYTES_MAX)
+        {
+            last.push(one);
+        } else {
+            used = (items, bytes);
+            portions.push(vec![one]);
+        }
+    }
+    portions
+}
+
+/// The settings of a resource stay together, because the controller checks them against each other. Each record repeats its name.
+fn portions_of_settings(settings: &[ConfigRecord]) -> Vec<Vec<ConfigAlteration>> {
+    let resources =
+        tier::restored_settings(settings, ITEMS_MAX).into_iter().flat_map(|command| command.resources);
+    portions(resources, |one| (1, one.encoded_len() + one.changes.len() * one.resource_name.len()))
+}
+
+/// The record of each setting repeats the name of its topic.
+fn portions_of_topics(topics: Vec<RestoredTopic>) -> Vec<Vec<RestoredTopic>> {
+    portions(topics, |one| {
+        let names = one.topic.as_ref().map_or(0, |new| new.configs.len() * new.name.len());
+        (one.recovered.len(), one.encoded_len() + names)
+    })
+}
+
+/// Adds the groups to the reply. If not all fit, it leaves out the largest, so that they cannot stop the recovery of all else.
+fn add_groups(reply: &mut RecoverTierReply, mut groups: Vec<Group>, bytes_max: usize) {
+    groups.sort_by_cached_key(Message::encoded_len);
+    let mut bytes = reply.encoded_len();
+    let fitting = groups.iter().take_while(|group| {
+        let length = Group::encoded_len(group);
+        bytes += 1 + prost::length_delimiter_len(length) + length;
+        bytes <= bytes_max
+    });
+    let fitting = fitting.count();
+    let left = groups.split_off(fitting);
+    reply.groups = groups;
+    if !left.is_empty() {
+        let names = left.iter().take(NAMED_GROUPS_MAX).map(|group| format!("\"{:.100}\"", group.name));
+        reply.warnings.push(format!(
+            "the offsets of {} of the groups do not fit into one response and are left out, among them {}: \
+             before their consumers start, run the command again with --topic for a few topics at a time",
+            left.len(),
+            names.collect::<Vec<_>>().join(", ")
+        ));
+    }
 }
 
 /// Whether a name fits a pattern in which `*` stands for any text.
@@ -252,10 +328,11 @@ impl AdminService {
             }
             self.restore_topics(by, catalog, &mut found, &mut reply.warnings).await?;
         }
-        reply.groups = groups_of(store.groups(&origin).await.map_err(of_store)?, &found);
+        let groups = groups_of(store.groups(&origin).await.map_err(of_store)?, &found);
         reply.noted_ms = noted_ms.unwrap_or(0);
         reply.other_topics = catalog.other_topics.iter().filter(|name| is_wanted(name)).cloned().collect();
         reply.topics = found.into_iter().map(|found| found.reply).collect();
+        add_groups(&mut reply, groups, REPLY_BYTES_MAX);
         Ok(reply)
     }
 
@@ -309,26 +386,35 @@ impl AdminService {
         catalog: &Catalog,
         reply: &mut RecoverTierReply,
     ) -> Result<(), Status> {
-        for acls in catalog.acls.chunks(ITEMS_MAX) {
-            let created = self.submit_unmetered(by, CreateAcls { acls: acls.to_vec() }).await?;
+        for acls in portions(catalog.acls.iter().cloned(), |acl| (1, acl.encoded_len())) {
+            let created = self.submit_unmetered(by, CreateAcls { acls }).await?;
             // Without it, somebody could get what it denies.
             if let Some(refused) = created.acls.iter().find(|acl| acl.error_code != 0) {
                 return Err(cannot(&format!("cannot restore an ACL: {}", refused.message), ""));
             }
         }
-        for quotas in catalog.quotas.chunks(ITEMS_MAX) {
-            let altered = self.submit_unmetered(by, tier::restored_quotas(quotas)).await?.entries;
+        for quotas in portions(catalog.quotas.iter().cloned(), |quota| (1, quota.encoded_len())) {
+            let altered = self.submit_unmetered(by, tier::restored_quotas(&quotas)).await?.entries;
             let refused = altered.iter().filter(|quota| quota.error_code != 0);
             reply.warnings.extend(refused.map(|quota| format!("cannot restore a quota: {}", quota.message)));
         }
-        for command in tier::restored_settings(&catalog.settings, ITEMS_MAX) {
-            let altered = self.submit_unmetered(by, command).await?.resources;
-            let refused = altered.iter().filter(|resource| resource.error_code != 0);
+        for resources in portions_of_settings(&catalog.settings) {
+            let names: Vec<_> = resources.iter().map(|one| one.resource_name.clone()).collect();
+            let command = AlterConfigs { resources, ..Default::default() };
+            let refused: Vec<(String, String)> = match self.submit_unmetered(by, command).await {
+                Ok(altered) => {
+                    let refused = altered.resources.into_iter().filter(|one| one.error_code != 0);
+                    refused.map(|one| (one.resource_name, one.message)).collect()
+                }
+                Err(error) => all_refused(names, error)?,
+            };
             let name =
                 |name: &str| if name.is_empty() { "the cluster".to_owned() } else { format!("\"{name}\"") };
-            reply.warnings.extend(refused.map(|one| {
-                format!("cannot restore the settings of {}: {}", name(&one.resource_name), one.message)
-            }));
+            reply.warnings.extend(
+                refused.iter().map(|(resource, why)| {
+                    format!("cannot restore the settings of {}: {why}", name(resource))
+                }),
+            );
         }
         if !reply.schemas.is_empty() {
             let brokers = i32::try_from(self.image.current().brokers().count()).unwrap_or(i32::MAX);
@@ -349,7 +435,7 @@ impl AdminService {
         warnings: &mut Vec<String>,
     ) -> Result<(), Status> {
         let image = self.image.current();
-        let mut commands: Vec<(usize, Vec<RestoredTopic>)> = Vec::new();
+        let mut all = Vec::new();
         for Found { topic, extents, .. } in
             found.iter().filter(|found| !found.reply.was_recovered && found.reply.error.is_empty())
         {
@@ -369,19 +455,21 @@ impl AdminService {
                     topic.name, topic.replication_factor
                 ));
             }
-            match commands.last_mut().filter(|(partitions, _)| *partitions + extents.len() <= ITEMS_MAX) {
-                Some((partitions, topics)) => {
-                    *partitions += extents.len();
-                    topics.push(restored);
-                }
-                None => commands.push((extents.len(), vec![restored])),
-            }
+            all.push(restored);
         }
         let mut errors = BTreeMap::new();
-        for (_, topics) in commands {
+        for topics in portions_of_topics(all) {
+            let names: Vec<_> =
+                topics.iter().filter_map(|one| Some(one.topic.as_ref()?.name.clone())).collect();
             let command =
                 RestoreTopics { topics, next_producer_id: catalog.next_producer_id, owner_generation: 0 };
-            let created = self.submit_unmetered(by, command).await?.topics;
+            let created = match self.submit_unmetered(by, command).await {
+                Ok(created) => created.topics,
+                Err(error) => {
+                    errors.extend(all_refused(names, error)?);
+                    continue;
+                }
+            };
             errors.extend(
                 created
                     .into_iter()
@@ -401,6 +489,50 @@ impl AdminService {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_settings_of_groups_with_long_names_are_split_by_the_bytes_of_their_records() {
+        let setting = |at: usize| ConfigRecord {
+            resource_name: format!("{:x<8000}", at / 20),
+            name: format!("setting.{}", at % 20),
+            ..Default::default()
+        };
+        let portions = portions_of_settings(&(0..80 * 20).map(setting).collect::<Vec<_>>());
+        assert!(portions.iter().all(|portion| portion.len() * 20 * 8_000 <= COMMAND_BYTES_MAX));
+        assert_eq!(portions.iter().flatten().map(|one| one.changes.len()).collect::<Vec<_>>(), [20; 80]);
+    }
+
+    #[test]
+    fn topics_are_split_by_the_bytes_of_their_settings() {
+        let configs = vec![ottla_proto::controller::ConfigValue::default(); 40];
+        let new = ottla_proto::controller::NewTopic { name: "t".repeat(249), configs, ..Default::default() };
+        let portions =
+            portions_of_topics(vec![RestoredTopic { topic: Some(new), ..Default::default() }; 1_000]);
+        assert!(portions.iter().all(|portion| portion.len() * 40 * 249 <= COMMAND_BYTES_MAX));
+        assert_eq!(portions.iter().flatten().count(), 1_000);
+    }
+
+    #[test]
+    fn what_exceeds_a_limit_goes_alone_and_only_its_size_lets_the_recovery_go_on() {
+        let sizes = [(1, 1), (1, COMMAND_BYTES_MAX + 1), (1, 1), (ITEMS_MAX - 1, 1), (1, 1)];
+        assert_eq!(portions(sizes, |size| *size).iter().map(Vec::len).collect::<Vec<_>>(), [1, 1, 2, 1]);
+        let refused =
+            |code| all_refused(vec!["g".to_owned()], status(Code::InvalidArgument, code, "why", "")).ok();
+        assert_eq!(refused(ErrorCode::PolicyViolation), Some(vec![("g".to_owned(), "why".to_owned())]));
+        assert_eq!(refused(ErrorCode::RequestTimedOut), None);
+    }
+
+    #[test]
+    fn the_largest_groups_are_left_out_of_a_full_reply_with_a_warning() {
+        let group = |name: &str, offsets| Group {
+            name: name.to_owned(),
+            offsets: vec![ottla_proto::tier::CommittedOffset::default(); offsets],
+        };
+        let mut reply = RecoverTierReply::default();
+        add_groups(&mut reply, vec![group("large", 495), group("small", 10)], 1_010);
+        assert_eq!(reply.groups, [group("small", 10)]);
+        assert!(reply.warnings.concat().contains("\"large\""));
+    }
 
     #[test]
     fn a_star_stands_for_any_text() {
