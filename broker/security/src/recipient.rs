@@ -37,6 +37,13 @@ pub(super) struct Ledger {
     counts: HashMap<Account, usize>,
 }
 
+impl Memory {
+    /// Whether unread answers alone have reached the limit.
+    pub(super) fn is_full_of_answers(&self) -> bool {
+        self.ledger.lock().bytes >= self.max()
+    }
+}
+
 /// The client at the other end of one connection.
 #[derive(Debug)]
 pub struct Recipient {

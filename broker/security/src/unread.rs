@@ -66,6 +66,11 @@ impl Unread {
         !(has_some && self.memory.is_full())
     }
 
+    /// Whether the unread answers of all connections have reached the limit.
+    pub fn is_node_full(&self) -> bool {
+        self.memory.is_full_of_answers()
+    }
+
     /// Like [`Self::hold`], for the later parts of an answer that has begun.
     pub fn count(self: &Arc<Self>, bytes: Bytes) -> Bytes {
         if bytes.is_empty() {

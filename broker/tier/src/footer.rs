@@ -21,7 +21,8 @@ use crate::name::ObjectName;
 pub const TRAILER_BYTES: usize = 32;
 const MAGIC: &[u8; 8] = b"OTTLTIER";
 const VERSION: u16 = 1;
-const FOOTER_BYTES_MAX: usize = 64 << 20;
+/// The largest message that [`seal`] accepts.
+pub const FOOTER_BYTES_MAX: usize = 64 << 20;
 
 /// Why an object or a tier index cannot be read or written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -116,7 +117,16 @@ impl Trailer {
 
 /// The end of any object: a message, and the trailer. `leading_bytes` come before them.
 pub fn seal(message: &impl Message, leading_bytes: u64) -> Result<Bytes, FormatError> {
-    let mut tail = message.encode_to_vec();
+    if message.encoded_len() > FOOTER_BYTES_MAX {
+        return Err(FormatError::TooLarge);
+    }
+    seal_encoded(message.encode_to_vec(), leading_bytes)
+}
+
+/// Like [`seal`], for a message that is encoded already.
+pub fn seal_encoded(mut tail: Vec<u8>, leading_bytes: u64) -> Result<Bytes, FormatError> {
+    // Otherwise the trailer would double the capacity.
+    tail.reserve_exact(TRAILER_BYTES);
     let (footer_bytes, footer_crc) = (tail.len(), checksum(&tail));
     let length = u32::try_from(footer_bytes).ok().filter(|_| footer_bytes <= FOOTER_BYTES_MAX);
     tail.put_slice(MAGIC);

@@ -34,7 +34,10 @@ mod testing;
 
 pub use check::{Agreed, Checked, Fault, Unreadable};
 pub use chunk::{BatchMarks, CHUNK_BYTES, Chunk, Cut, Slice, Wanted};
-pub use footer::{AbortedTransaction, Footer, FormatError, TRAILER_BYTES, seal, tail_bytes, unseal};
+pub use footer::{
+    AbortedTransaction, FOOTER_BYTES_MAX, Footer, FormatError, TRAILER_BYTES, seal, seal_encoded, tail_bytes,
+    unseal,
+};
 pub use index::{Part, TierIndex};
 pub use lineage::History;
 pub use lru::Lru;

@@ -20,6 +20,10 @@ use ottla_security::{GrpcCaller, Unread};
 /// The services that nodes use among themselves. The cluster depends on these answers, so they are counted and never refused.
 const FOR_NODES: [&str; 2] = ["/ottla.controller.", "/ottla.raft."];
 
+/// When unread answers have used up the memory, a larger answer is refused even if it is the first on its connection, because a client
+/// can open hundreds of them. Smaller ones still pass, so that an administrator can find and stop that client.
+const SMALL_BYTES_MAX: usize = 1 << 20;
+
 /// Marks an answer that counts already.
 #[derive(Clone)]
 struct Counted;
@@ -74,7 +78,8 @@ impl Answer {
         if self.is_for_nodes {
             return Frame::data(self.unread.count(bytes));
         }
-        if let Some(held) = self.unread.hold(bytes) {
+        let is_too_large = bytes.len() > SMALL_BYTES_MAX && self.unread.is_node_full();
+        if !is_too_large && let Some(held) = self.unread.hold(bytes) {
             return Frame::data(held);
         }
         (self.rest, self.is_refused) = (Body::empty(), true);
@@ -153,6 +158,22 @@ mod tests {
         assert_eq!(Status::from_header_map(&refusal).unwrap().code(), tonic::Code::ResourceExhausted);
         assert!(answer.frame().await.is_none());
         None
+    }
+
+    #[tokio::test]
+    async fn a_new_connection_gets_no_large_answer_while_unread_ones_fill_the_memory() {
+        let memory: &'static Memory = Box::leak(Box::default());
+        memory.set_max(SMALL_BYTES_MAX);
+        let first_answer = |bytes: usize| {
+            let (rest, unread) = (Body::empty(), Arc::new(Unread::new(memory)));
+            let mut answer = Answer { first: None, rest, unread, is_for_nodes: false, is_refused: false };
+            answer.hold(Frame::data(vec![7; bytes].into())).into_data().ok()
+        };
+        let held = first_answer(SMALL_BYTES_MAX + 1).unwrap();
+        assert!(first_answer(SMALL_BYTES_MAX + 1).is_none());
+        assert!(first_answer(SMALL_BYTES_MAX).is_some());
+        drop(held);
+        assert!(first_answer(SMALL_BYTES_MAX + 1).is_some());
     }
 
     #[tokio::test]

@@ -2,6 +2,7 @@
 //!
 //! | module | contents |
 //! |---|---|
+//! | `backup` | encodes committed offsets for tiered storage |
 //! | `coordinator` | the coordinator of one partition |
 //! | `counts` | counts groups for Prometheus |
 //! | `creations` | creates the internal topics of streams groups |
@@ -9,6 +10,7 @@
 //! | `loading` | reads the log of the partition into the state machine |
 //! | `topics` | tells the state machines about topics and settings of groups |
 
+mod backup;
 mod coordinator;
 mod counts;
 mod creations;
@@ -27,7 +29,7 @@ use ottla_coordinator::Question;
 use ottla_coordinator::consumer_group::{ConsumerHeartbeat, TopicsView};
 use ottla_coordinator::group::{Command, GroupConfig, GroupCoordinator, Reply};
 use ottla_metadata::image::{MetadataDelta, MetadataImage};
-use ottla_proto::tier::{CommittedOffset, Group, GroupOffsets};
+use ottla_partitions::tier::{FOOTER_BYTES_MAX, FormatError};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 use parking_lot::Mutex;
@@ -229,29 +231,10 @@ impl GroupService {
         self.shards.of(group_id)?.query(read)
     }
 
-    /// All committed offsets in a partition of the offsets topic, sorted by group. `None`: this broker does not serve it now.
-    pub fn offsets_in(&self, partition: i32) -> Option<GroupOffsets> {
-        let read = |machine: &GroupCoordinator| {
-            let with_offsets = machine.durable().groups().filter(|(_, durable)| !durable.offsets.is_empty());
-            Ok(with_offsets
-                .map(|(name, durable)| {
-                    let offsets = durable.offsets.iter().map(|(key, committed)| CommittedOffset {
-                        topic: key.topic.to_string(),
-                        topic_id: Some(committed.topic_id)
-                            .filter(|id| !id.is_nil())
-                            .map(|id| id.as_bytes().to_vec().into())
-                            .unwrap_or_default(),
-                        partition: key.partition,
-                        offset: committed.offset,
-                        metadata: committed.metadata.to_string(),
-                    });
-                    Group { name: name.to_string(), offsets: offsets.collect() }
-                })
-                .collect::<Vec<_>>())
-        };
-        let mut groups = self.shards.at(partition)?.query(read).ok()?;
-        groups.sort_unstable_by(|one, other| one.name.cmp(&other.name));
-        Some(GroupOffsets { groups })
+    /// All committed offsets in a partition of the offsets topic, as the bytes of a `GroupOffsets`. `None`: this broker does not serve
+    /// it now.
+    pub fn offsets_in(&self, partition: i32) -> Option<Result<Vec<u8>, FormatError>> {
+        self.shards.at(partition)?.query(|machine| Ok(backup::encode(machine, FOOTER_BYTES_MAX))).ok()
     }
 
     /// Reads from every machine of this broker; one that cannot answer now is an error.

@@ -353,6 +353,25 @@ async fn a_user_who_has_used_up_its_memory_for_offsets_keeps_nobody_else_out() {
 }
 
 #[tokio::test]
+async fn offsets_for_tiered_storage_are_counted_exactly_and_encoded_as_one_message() {
+    use ottla_proto::tier::{CommittedOffset, Group, GroupOffsets};
+    use prost::Message;
+
+    let node = Node::start().await;
+    node.replicas.apply_image(&image(1, 1, 1, (5, 1), &[1]), None);
+    let (long, mut groups) = ("b".repeat(300), Vec::new());
+    for (name, offset) in [("c", 1 << 40), (&*long, 7), ("a", 0)] {
+        assert_eq!(node.commit_as(&Caller::default(), name, offset, None).await, ErrorCode::None);
+        let offsets = vec![CommittedOffset { topic: TOPIC.to_owned(), offset, ..Default::default() }];
+        groups.insert(0, Group { name: name.to_owned(), offsets });
+    }
+    let whole = GroupOffsets { groups }.encode_to_vec();
+    let encode = |bytes_max| node.shard.query(|machine| Ok(backup::encode(machine, bytes_max))).unwrap();
+    assert_eq!(encode(whole.len() - 1), Err(FormatError::TooLarge));
+    assert_eq!(encode(whole.len()), Ok(whole));
+}
+
+#[tokio::test]
 async fn offsets_count_before_they_are_committed() {
     let memory = ClientMemory::new("offsets", usize::MAX);
     let node = Node::with_offsets_memory(&memory).await;

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use ottla_link::log_limit::LogLimit;
 use ottla_metadata::internal_topics::{CONSUMER_OFFSETS, SCHEMAS};
-use ottla_proto::tier::{GroupOffsets, ReplicaNote, ReplicaNotes, SchemaRecord, SchemaRecords};
-use ottla_tier::{FormatError, History, seal};
+use ottla_proto::tier::{ReplicaNote, ReplicaNotes, SchemaRecord, SchemaRecords};
+use ottla_tier::{FormatError, History, seal, seal_encoded};
 use ottla_tier_store::{Note, StoreError, TierStore};
 use ottla_wire::records::{Batches, checksum};
 
@@ -28,8 +28,8 @@ const SCHEMA_BATCH_BYTES_MAX: u64 = 32 << 20;
 /// A note cannot be larger, so reading more is useless.
 const SCHEMA_BYTES_MAX: usize = 64 << 20;
 
-/// The committed offsets in a partition of `__consumer_offsets`. `None`: this broker cannot tell now. Blocks.
-pub type ReadOffsets = Arc<dyn Fn(i32) -> Option<GroupOffsets> + Send + Sync>;
+/// The committed offsets in a partition of `__consumer_offsets`, as the bytes of a `GroupOffsets`. `None`: this broker cannot tell now. Blocks.
+pub type ReadOffsets = Arc<dyn Fn(i32) -> Option<Result<Vec<u8>, FormatError>> + Send + Sync>;
 
 /// What this broker has last written of a note.
 struct Written {
@@ -133,7 +133,7 @@ fn content(
         }
         Note::Schemas => seal(&schemas(&*manager.by_name(SCHEMAS, 0)?)?, 0),
         Note::Replicas(_) => seal(&replica_notes(manager), 0),
-        Note::Groups(partition) => seal(&offsets(partition)?, 0),
+        Note::Groups(partition) => offsets(partition)?.and_then(|encoded| seal_encoded(encoded, 0)),
     })
 }
 
