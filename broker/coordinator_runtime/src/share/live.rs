@@ -422,7 +422,7 @@ impl ShareService {
         of_it.map(|(_, live)| Arc::clone(live)).collect()
     }
 
-    /// As [`Self::persist`], for a client: it waits until the client is within its rate, and counts the record for it.
+    /// As `persist`, for a client: it waits until the client is within its rate, and counts the record for it.
     pub async fn persist_for(
         &self,
         caller: &Caller,

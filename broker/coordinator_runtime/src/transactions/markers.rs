@@ -3,8 +3,8 @@
 //! A failed marker is reported and not repeated here: the state machine asks again, and the partition may have another leader by then. The
 //! number of waiting markers is limited by the partitions in open transactions.
 //!
-//! That can be millions, and a request is answered only when its slowest partition has the marker. So each [`Lane`] has its own task and
-//! its own requests. A broker that does not answer delays only its own markers, and so does a client with slow partitions.
+//! That can be millions, and a request is answered only when its slowest partition has the marker. So each lane (`lanes.rs`) has its own
+//! task and requests. A broker that does not answer delays only its own markers, and so does a client with slow partitions.
 //!
 //! A marker that follows records costs no more than they did, so it is free. The others count for the owner of the transactional id. Only
 //! the partition's leader knows which is which.
