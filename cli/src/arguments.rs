@@ -1,18 +1,16 @@
 //! The command line: the tree of commands and their options.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use clap::parser::ValueSource;
-use clap::{Arg, ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::command::{
     acl, adopt, apply, broker, cluster, completion, config, consume, debug, dev, doctor, feature, group, log,
     man, metadata, partition, perf, produce, producer, quorum, quota, schema, server, tier, token, topic,
     transaction, user, verify,
 };
-use crate::output::Format;
-use crate::parse;
+use crate::global::Global;
 
 /// Run and manage an event-streaming cluster that speaks the Kafka protocol.
 #[derive(Debug, Parser)]
@@ -33,44 +31,6 @@ pub(crate) struct Arguments {
     pub(crate) global: Global,
     #[command(subcommand)]
     pub(crate) command: Command,
-}
-
-/// Flags of every command.
-#[derive(Debug, Args)]
-#[command(next_help_heading = "Options for every command")]
-pub(crate) struct Global {
-    /// gRPC addresses of one or more nodes in the cluster [default: 127.0.0.1:9093]
-    #[arg(long, global = true, env = "OTTLA_SERVER", value_name = "HOST:PORT[,…]", hide_env_values = true)]
-    pub(crate) server: Option<String>,
-    /// Kafka addresses for reading and writing records, instead of the ones that --server reports
-    #[arg(
-        long,
-        global = true,
-        env = "OTTLA_BOOTSTRAP",
-        value_name = "HOST:PORT[,…]",
-        hide_env_values = true
-    )]
-    pub(crate) bootstrap: Option<String>,
-    /// Output format
-    #[arg(long, short, global = true, value_enum, default_value_t, hide_default_value = true)]
-    pub(crate) output: Format,
-    /// Print nothing when the command succeeds
-    #[arg(long, short, global = true)]
-    pub(crate) quiet: bool,
-    /// How long to wait for the cluster [default: 30s]
-    #[arg(long, global = true, value_name = "DURATION", value_parser = parse::duration)]
-    pub(crate) timeout: Option<Duration>,
-    /// Connection profile to use
-    #[arg(long, global = true, env = "OTTLA_PROFILE", value_name = "NAME", hide_env_values = true)]
-    pub(crate) profile: Option<String>,
-    #[command(flatten)]
-    pub(crate) access: crate::access::Flags,
-    /// Put in by hand: see [`PROFILES`].
-    #[arg(skip)]
-    pub(crate) profiles: Option<PathBuf>,
-    /// Put in by hand: `--bootstrap` was typed, and `--server` was not.
-    #[arg(skip)]
-    pub(crate) is_bootstrap_alone: bool,
 }
 
 /// A command.
@@ -214,6 +174,7 @@ mod documents;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::output::Format;
 
     fn words(line: &str) -> Result<Arguments, clap::Error> {
         read(std::iter::once("ottla").chain(line.split(' ').filter(|word| !word.is_empty())))

@@ -1,5 +1,7 @@
 //! How a command reports a failure: one line that says what failed and why, a hint, and the exit code.
 
+use ottla_client::ClientError;
+use ottla_wire::error_code::ErrorCode;
 use std::fmt;
 use std::io::ErrorKind;
 use std::process::ExitCode;
@@ -185,6 +187,39 @@ fn lines(message: &str, hint: Option<&str>) -> String {
         text.extend([format!("hint: {}\n", flat(hint))]);
     }
     text
+}
+
+impl From<ClientError> for Failure {
+    fn from(error: ClientError) -> Self {
+        let hint = match &error {
+            ClientError::Connection { .. } => {
+                "'ottla cluster status' shows which brokers are running; if you did not specify this address, it comes from \
+                 the broker's advertised.listeners and must be reachable from this machine"
+            }
+            ClientError::Unknown { .. } => {
+                "authenticate with --sasl-user NAME --sasl-password-file FILE --sasl-mechanism MECHANISM"
+            }
+            ClientError::Garbled { .. } | ClientError::Version { .. } => {
+                "if the listener uses TLS, add --tls-ca FILE; otherwise, check that --bootstrap is the address of a Kafka \
+                 listener"
+            }
+            ClientError::Refused { code: ErrorCode::UnknownTopicOrPartition, .. } => {
+                "'ottla topic list' shows the existing topics; create new ones with 'ottla topic create'"
+            }
+            ClientError::Refused { code: ErrorCode::NotEnoughReplicas, .. } => {
+                "too few replicas are in sync (min.insync.replicas): run 'ottla cluster status'"
+            }
+            ClientError::Refused { code: ErrorCode::MessageTooLarge, .. } => {
+                "allow larger records with 'ottla topic alter TOPIC --set max.message.bytes=…'"
+            }
+            ClientError::Refused { .. } => "",
+        };
+        let failure = Self::new(error.to_string()).hint(hint);
+        match error {
+            ClientError::Connection { .. } | ClientError::Garbled { .. } => failure.of_connection(),
+            _ => failure,
+        }
+    }
 }
 
 #[cfg(test)]

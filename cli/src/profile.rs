@@ -25,8 +25,8 @@ use anyhow::Context;
 use serde::Deserialize;
 
 use crate::access::{Access, Flags, SecurityProtocolName};
-use crate::arguments::Global;
 use crate::failure::Failure;
+use crate::global::Global;
 use crate::output::Output;
 use crate::parse;
 

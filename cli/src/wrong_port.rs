@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
+use ottla_client::connection::Connection;
+
 use crate::admin::Admin;
-use crate::client::connection::Connection;
 use crate::failure::Failure;
 use crate::profile::Session;
 

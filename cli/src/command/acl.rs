@@ -4,8 +4,8 @@ use clap::{Args, Subcommand};
 use ottla_proto::admin::{Acl as Rule, AclFilter};
 use serde::Serialize;
 
-use super::topic::confirm;
 use crate::admin::Admin;
+use crate::confirm::confirm;
 use crate::failure::Failure;
 use crate::output::{self, counted};
 use crate::profile::Session;

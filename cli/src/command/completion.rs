@@ -16,9 +16,9 @@ pub(crate) struct Completion {
 }
 
 impl Completion {
-    pub(crate) fn run(&self) -> anyhow::Result<()> {
+    pub(crate) fn run(&self, mut tree: clap::Command) -> anyhow::Result<()> {
         let mut script = Vec::new();
-        clap_complete::generate(self.shell, &mut crate::arguments::tree(), "ottla", &mut script);
+        clap_complete::generate(self.shell, &mut tree, "ottla", &mut script);
         output::print(&String::from_utf8(script)?)
     }
 }

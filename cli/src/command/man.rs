@@ -10,10 +10,8 @@ use crate::output;
 pub(crate) struct Man {}
 
 impl Man {
-    #[allow(clippy::unused_self, reason = "as for every command")]
-    pub(crate) fn run(&self) -> anyhow::Result<()> {
+    pub(crate) fn run(mut tree: clap::Command) -> anyhow::Result<()> {
         let mut page = Vec::new();
-        let mut tree = crate::arguments::tree();
         tree.build();
         render(&tree, &mut page)?;
         output::print(&String::from_utf8(page)?)

@@ -35,8 +35,9 @@ use std::pin::Pin;
 
 use anyhow::Context;
 
-use crate::arguments::{Arguments, Command, Global};
+use crate::arguments::{self, Arguments, Command};
 use crate::failure::Failure;
+use crate::global::Global;
 use crate::output::{Format, Output};
 use crate::profile::Session;
 use crate::wrong_port;
@@ -87,8 +88,8 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Metadata(metadata) => metadata.run(output),
         Command::Debug(debug) => with_session(&global, async |session| debug.run(&session).await),
         Command::Doctor(doctor) => doctor.run(output),
-        Command::Completion(completion) => completion.run(),
-        Command::Man(man) => man.run(),
+        Command::Completion(completion) => completion.run(arguments::tree()),
+        Command::Man(_) => man::Man::run(arguments::tree()),
     }
 }
 

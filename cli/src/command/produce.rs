@@ -9,15 +9,15 @@ use std::time::Duration;
 use anyhow::Context;
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
+use ottla_client::cluster::Cluster;
+use ottla_client::partitioner::Partitioner;
+use ottla_client::producer::{BATCH_BYTES, Producer, ProducerOptions};
+use ottla_client::records::{NewRecord, Typed};
 use ottla_wire::compression::Codec;
 use serde::Serialize;
 use tokio::sync::mpsc;
 
-use crate::client::cluster::Cluster;
-use crate::client::partitioner::Partitioner;
-use crate::client::producer::{BATCH_BYTES, Producer, ProducerOptions};
-use crate::client::records::{NewRecord, Typed};
-use crate::client::{self};
+use crate::bootstrap::bootstrap;
 use crate::failure::Failure;
 use crate::output::counted;
 use crate::parse;
@@ -128,7 +128,7 @@ impl Produce {
             Box::new(File::open(&self.file).with_context(|| format!("cannot open {}", self.file.display()))?)
         };
         let encoder = Encoder::new(session, &self.topic, &self.schemas).await?;
-        let cluster = Cluster::new(client::bootstrap(session).await?, session.timeout);
+        let cluster = Cluster::new(bootstrap(session).await?, session.timeout);
         let mut producer =
             Producer::new(cluster, &self.topic, self.options()).await.map_err(Failure::from)?;
         let partitions = producer.partitions();

@@ -1,10 +1,11 @@
 //! `ottla producer …`: the idempotent and transactional producers that a partition knows.
 
 use clap::{Args, Subcommand};
+use ottla_client::cluster::Cluster;
+use ottla_client::transactions;
 use serde::Serialize;
 
-use crate::client::cluster::Cluster;
-use crate::client::{self, transactions};
+use crate::bootstrap::bootstrap;
 use crate::failure::Failure;
 use crate::output;
 use crate::profile::Session;
@@ -46,7 +47,7 @@ struct Listed {
 impl Producer {
     pub(crate) async fn run(&self, session: &Session) -> anyhow::Result<()> {
         let Self::List(list) = self;
-        let mut cluster = Cluster::new(client::bootstrap(session).await?, session.timeout);
+        let mut cluster = Cluster::new(bootstrap(session).await?, session.timeout);
         let producers = transactions::producers(&mut cluster, &list.topic, list.partition)
             .await
             .map_err(Failure::from)?

@@ -1,10 +1,11 @@
 //! `ottla transaction …`: transactional ids and their open transactions.
 
 use clap::{Args, Subcommand};
+use ottla_client::cluster::Cluster;
+use ottla_client::transactions;
 use serde::Serialize;
 
-use crate::client::cluster::Cluster;
-use crate::client::{self, transactions};
+use crate::bootstrap::bootstrap;
 use crate::failure::Failure;
 use crate::output;
 use crate::parse;
@@ -110,7 +111,7 @@ struct AbortDocument {
 
 impl Transaction {
     pub(crate) async fn run(&self, session: &Session) -> anyhow::Result<()> {
-        let mut cluster = Cluster::new(client::bootstrap(session).await?, session.timeout);
+        let mut cluster = Cluster::new(bootstrap(session).await?, session.timeout);
         match self {
             Self::List(list) => list.run(session, &mut cluster).await,
             Self::Describe(describe) => describe.run(session, &mut cluster).await,

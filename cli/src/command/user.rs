@@ -9,8 +9,8 @@ use ottla_proto::admin::AlterUserRequest;
 use ottla_security::sasl::scram::{ITERATIONS_MIN, ScramMechanism};
 use serde::Serialize;
 
-use super::topic::confirm;
 use crate::admin::Admin;
+use crate::confirm::confirm;
 use crate::failure::Failure;
 use crate::output;
 use crate::profile::Session;

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
+use ottla_client::records::Consumed;
 use ottla_schema::framing::{self, SchemaMark};
 use ottla_schema::{Budget, Schema};
 use serde_json::Value;
@@ -11,7 +12,6 @@ use uuid::Uuid;
 
 use super::shapes::Definition;
 use super::{Registry, escaped};
-use crate::client::records::Consumed;
 use crate::failure::Failure;
 use crate::output::visible;
 use crate::profile::Session;

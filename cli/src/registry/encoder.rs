@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use clap::Args;
+use ottla_client::records::NewRecord;
 use ottla_schema::{Budget, Schema, framing};
 
 use super::shapes::Version;
 use super::{Registry, version_path};
-use crate::client::records::NewRecord;
 use crate::failure::Failure;
 use crate::profile::Session;
 

@@ -19,6 +19,7 @@
 pub(crate) mod adopt;
 pub(crate) mod claims;
 mod client_ports;
+pub(crate) mod disk_users;
 mod grpc_port;
 pub(crate) mod limits;
 pub(crate) mod logging;

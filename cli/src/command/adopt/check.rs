@@ -13,6 +13,7 @@ use crate::node_config::NodeConfig;
 use crate::output::{self, Output, counted};
 use crate::server::adopt::{Beginning, Counts, Survey};
 use crate::server::claims::{self, Claims};
+use crate::server::disk_users;
 
 /// Rough figures for the estimate: the roll call and the first elections, opening one replica, and checking records after an
 /// unclean shutdown.
@@ -99,7 +100,7 @@ impl Document {
         // A single node can do without Kafka's metadata log. Then its size is not known here.
         let Some(survey) = survey.or_else(|| Survey::read(config).ok()) else { return Ok(None) };
         let directories = &survey.report.directories;
-        let (state, unchecked_bytes) = if claims::user_of_disks(config).is_some() {
+        let (state, unchecked_bytes) = if disk_users::user_of_disks(config).is_some() {
             ("running", 0)
         } else if directories.iter().any(|directory| directory.stopped_broker_epoch < 0) {
             ("killed", survey.unchecked_bytes)

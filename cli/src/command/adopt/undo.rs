@@ -9,7 +9,7 @@ use super::Nodes;
 use crate::failure::Failure;
 use crate::output::{Output, lines};
 use crate::server::adopt::progress;
-use crate::server::claims;
+use crate::server::{claims, disk_users};
 
 /// The arguments.
 #[derive(Debug, Args)]
@@ -47,7 +47,7 @@ impl Undo {
                 Failure::usage(format!("{} is not valid", loaded.source))
                     .hint("'ottla config check' shows why")
             })?;
-            if let Some((path, user)) = claims::user_of_disks(&config) {
+            if let Some((path, user)) = disk_users::user_of_disks(&config) {
                 let text = format!("{} is in use by {user}", path.display());
                 return Err(Failure::new(text).hint("stop all nodes first").into());
             }

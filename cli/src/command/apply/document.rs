@@ -11,6 +11,7 @@ use bytes::Bytes;
 use ottla_proto::admin::ConfigScope;
 use serde::{Deserialize, Serialize};
 
+use super::duplicates::twice;
 use super::schemas::document::{self as schemas, SubjectEntry};
 use super::state::{Entity, Keys, Owner, Password, Rule, State, Topic, User};
 use crate::failure::Failure;
@@ -208,11 +209,6 @@ pub(super) fn read(files: &[PathBuf]) -> anyhow::Result<State> {
 
 fn values(configs: BTreeMap<String, Option<Scalar>>) -> BTreeMap<String, Option<String>> {
     configs.into_iter().map(|(name, value)| (name, value.map(|value| value.text()))).collect()
-}
-
-pub(super) fn twice(what: &str) -> Failure {
-    Failure::usage(format!("{what} defined more than once"))
-        .hint("keep only one definition, across all files")
 }
 
 impl Document {

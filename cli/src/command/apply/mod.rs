@@ -2,6 +2,7 @@
 
 mod cluster;
 mod document;
+mod duplicates;
 mod file;
 mod plan;
 mod schemas;
@@ -16,8 +17,8 @@ use ottla_metadata::internal_topics::SCHEMAS;
 use self::document::Document;
 use self::show::PlanDocument;
 use self::state::State;
-use super::topic::ask;
 use crate::admin::Admin;
+use crate::confirm::ask;
 use crate::failure::{Drifted, Failure, Failures};
 use crate::output;
 use crate::profile::Session;

@@ -1,8 +1,9 @@
 //! Levels of one broker's loggers: `ottla config get|set|unset --loggers ID`. They count until the broker's process ends.
 
+use ottla_client::{cluster::Cluster, loggers};
 use serde::Serialize;
 
-use crate::client::{self, cluster::Cluster, loggers};
+use crate::bootstrap::bootstrap;
 use crate::failure::Failure;
 use crate::output;
 use crate::profile::Session;
@@ -20,7 +21,7 @@ struct Logger {
 
 /// Shows levels.
 pub(super) async fn get(session: &Session, broker: i32, names: &[String]) -> anyhow::Result<()> {
-    let mut cluster = Cluster::new(client::bootstrap(session).await?, session.timeout);
+    let mut cluster = Cluster::new(bootstrap(session).await?, session.timeout);
     let levels = loggers::levels(&mut cluster, broker, names).await.map_err(Failure::from)?;
     let loggers = levels.into_iter().map(|(name, level)| Logger { name, level }).collect();
     session.output.show(&Document { loggers }, |document| {
@@ -39,7 +40,7 @@ pub(super) async fn change(
 ) -> anyhow::Result<()> {
     let set = set.iter().map(|(name, level)| (name.clone(), Some(level.to_ascii_uppercase())));
     let levels: Vec<_> = set.chain(unset.iter().map(|name| (name.clone(), None))).collect();
-    let mut cluster = Cluster::new(client::bootstrap(session).await?, session.timeout);
+    let mut cluster = Cluster::new(bootstrap(session).await?, session.timeout);
     loggers::change(&mut cluster, broker, &levels, dry_run).await.map_err(Failure::from)?;
     Ok(())
 }

@@ -3,8 +3,8 @@
 use std::io::{self, Write};
 
 use bytes::Bytes;
+use ottla_client::records::Consumed;
 
-use crate::client::records::Consumed;
 use crate::parse;
 
 /// A format, taken apart once.

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::client::ClientError;
-use crate::client::cluster::Cluster;
-use crate::client::offsets::{self, EARLIEST, LATEST, TopicPartition};
-use crate::client::producer::now_ms;
+use ottla_client::ClientError;
+use ottla_client::cluster::Cluster;
+use ottla_client::offsets::{self, EARLIEST, LATEST, TopicPartition};
+use ottla_client::producer::now_ms;
+
 use crate::parse;
 
 /// Where reading begins, of each partition.

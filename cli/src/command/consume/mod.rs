@@ -9,15 +9,15 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use clap::{Args, ValueEnum};
+use ottla_client::cluster::Cluster;
+use ottla_client::fetcher::Fetcher;
+use ottla_client::group::{HEARTBEAT_PAUSE, Member, Standing};
+use ottla_client::offsets::{self, LATEST, TopicPartition};
+use ottla_client::records::Consumed;
 
 use self::format::RecordFormat;
 pub(crate) use self::from::From;
-use crate::client::cluster::Cluster;
-use crate::client::fetcher::Fetcher;
-use crate::client::group::{HEARTBEAT_PAUSE, Member, Standing};
-use crate::client::offsets::{self, LATEST, TopicPartition};
-use crate::client::records::Consumed;
-use crate::client::{self};
+use crate::bootstrap::bootstrap;
 use crate::failure::Failure;
 use crate::profile::Session;
 use crate::registry::decoder::{Decoded, Decoder};
@@ -77,7 +77,7 @@ enum Isolation {
 
 impl Consume {
     pub(crate) async fn run(&self, session: &Session) -> anyhow::Result<()> {
-        let bootstrap = client::bootstrap(session).await?;
+        let bootstrap = bootstrap(session).await?;
         let mut cluster = Cluster::new(bootstrap.clone(), session.timeout);
         let deadline = Instant::now() + session.timeout;
         cluster.refresh_until(&self.topics, deadline).await.map_err(Failure::from)?;

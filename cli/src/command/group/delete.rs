@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use ottla_client::ClientError;
+use ottla_client::cluster::Cluster;
+use ottla_client::groups::Coordinator;
+use ottla_client::offsets::TopicPartition;
 use serde::Serialize;
 
 use super::places::{TopicPlaces, chosen};
 use super::{no_such_group, refusal};
-use crate::client::ClientError;
-use crate::client::cluster::Cluster;
-use crate::client::groups::Coordinator;
-use crate::client::offsets::TopicPartition;
-use crate::command::topic::delete::confirm;
+use crate::confirm::confirm;
 use crate::failure::{Failure, Failures};
 use crate::output;
 use crate::profile::Session;

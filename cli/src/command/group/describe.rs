@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
+use ottla_client::cluster::Cluster;
+use ottla_client::groups::{self, Committed, Coordinator, Described};
+use ottla_client::offsets::TopicPartition;
 use serde::Serialize;
 
 use super::no_such_group;
-use crate::client::cluster::Cluster;
-use crate::client::groups::{self, Committed, Coordinator, Described};
-use crate::client::offsets::TopicPartition;
 use crate::failure::{Failure, Failures};
 use crate::output;
 use crate::profile::Session;

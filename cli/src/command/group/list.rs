@@ -1,10 +1,10 @@
 //! `ottla group list`.
 
 use clap::Args;
+use ottla_client::cluster::Cluster;
+use ottla_client::groups;
 use serde::Serialize;
 
-use crate::client::cluster::Cluster;
-use crate::client::groups;
 use crate::failure::Failure;
 use crate::output;
 use crate::parse;

@@ -8,10 +8,11 @@ mod places;
 mod reset;
 
 use clap::Subcommand;
+use ottla_client::ClientError;
+use ottla_client::cluster::Cluster;
 use ottla_wire::error_code::ErrorCode;
 
-use crate::client::cluster::Cluster;
-use crate::client::{self, ClientError};
+use crate::bootstrap::bootstrap;
 use crate::failure::Failure;
 use crate::profile::Session;
 
@@ -37,7 +38,7 @@ impl Group {
             Self::DeleteOffsets(delete) => delete.confirm()?,
             Self::List(_) | Self::Describe(_) | Self::Reset(_) => {}
         }
-        let mut cluster = Cluster::new(client::bootstrap(session).await?, session.timeout);
+        let mut cluster = Cluster::new(bootstrap(session).await?, session.timeout);
         match self {
             Self::List(list) => list.run(session, &mut cluster).await,
             Self::Describe(describe) => describe.run(session, &mut cluster).await,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::client::offsets::TopicPartition;
+use ottla_client::offsets::TopicPartition;
 
 /// Bytes of a file of offsets that are read at most.
 pub(super) const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024;

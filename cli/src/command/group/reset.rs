@@ -7,14 +7,14 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use clap::{ArgGroup, Args};
+use ottla_client::ClientError;
+use ottla_client::cluster::Cluster;
+use ottla_client::groups::Coordinator;
+use ottla_client::offsets::{self, EARLIEST, LATEST, TopicPartition};
 use serde::Serialize;
 
 use super::places::{FILE_BYTES_MAX, TopicPlaces, chosen, offsets_of_file};
 use super::refusal;
-use crate::client::ClientError;
-use crate::client::cluster::Cluster;
-use crate::client::groups::Coordinator;
-use crate::client::offsets::{self, EARLIEST, LATEST, TopicPartition};
 use crate::command::consume::From;
 use crate::failure::Failure;
 use crate::output;

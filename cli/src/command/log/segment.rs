@@ -6,11 +6,10 @@ use std::path::Path;
 
 use anyhow::Context;
 use bytes::Bytes;
+use ottla_client::records::Consumed;
 use ottla_wire::records::{Batch, BatchHeader, TimestampType};
 use serde::Serialize;
 use serde_json::{Value, json};
-
-use crate::client::records::Consumed;
 
 /// Bytes of a batch header.
 const HEADER_BYTES: usize = ottla_wire::records::batch::HEADER_BYTES;

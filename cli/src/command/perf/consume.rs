@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use ottla_client::cluster::Cluster;
+use ottla_client::fetcher::Fetcher;
+use ottla_client::offsets::{self, EARLIEST, LATEST, TopicPartition};
 use serde::Serialize;
 
 use super::measure::{Meter, Rates, text};
-use crate::client;
-use crate::client::cluster::Cluster;
-use crate::client::fetcher::Fetcher;
-use crate::client::offsets::{self, EARLIEST, LATEST, TopicPartition};
+use crate::bootstrap::bootstrap;
 use crate::failure::Failure;
 use crate::parse;
 use crate::profile::Session;
@@ -37,7 +37,7 @@ pub(crate) struct Consume {
 
 impl Consume {
     pub(super) async fn run(&self, session: &Session) -> anyhow::Result<()> {
-        let bootstrap = client::bootstrap(session).await?;
+        let bootstrap = bootstrap(session).await?;
         let mut cluster = Cluster::new(bootstrap, session.timeout);
         let deadline = Instant::now() + session.timeout;
         cluster.refresh_until(std::slice::from_ref(&self.topic), deadline).await.map_err(Failure::from)?;

@@ -7,16 +7,16 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use clap::Args;
+use ottla_client::batch::{self, Fate, PRODUCE_VERSION, Target};
+use ottla_client::cluster::Cluster;
+use ottla_client::fetcher::Fetcher;
+use ottla_client::offsets::{self, LATEST};
+use ottla_client::producer::now_ms;
 use ottla_wire::records::{BatchBuilder, BatchOptions};
 use serde::Serialize;
 
 use super::measure::{Latencies, Meter, text};
-use crate::client;
-use crate::client::batch::{self, Fate, PRODUCE_VERSION, Target};
-use crate::client::cluster::Cluster;
-use crate::client::fetcher::Fetcher;
-use crate::client::offsets::{self, LATEST};
-use crate::client::producer::now_ms;
+use crate::bootstrap::bootstrap;
 use crate::failure::Failure;
 use crate::profile::Session;
 
@@ -58,7 +58,7 @@ struct Document {
 
 impl Latency {
     pub(super) async fn run(&self, session: &Session) -> anyhow::Result<()> {
-        let bootstrap = client::bootstrap(session).await?;
+        let bootstrap = bootstrap(session).await?;
         let topics = std::slice::from_ref(&self.topic);
         let deadline = Instant::now() + session.timeout;
         let mut writing = Cluster::new(bootstrap.clone(), session.timeout);
@@ -90,7 +90,7 @@ impl Latency {
             };
             let receiving = async {
                 while fetcher.next().await?.is_empty() {}
-                Ok::<Duration, client::ClientError>(began.elapsed())
+                Ok::<Duration, ottla_client::ClientError>(began.elapsed())
             };
             let ((fate, written_in), read_in) = futures_util::future::join(sending, receiving).await;
             if let Fate::Refused(error) | Fate::Unknown(error) = fate {

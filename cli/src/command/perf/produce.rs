@@ -5,15 +5,16 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use futures_util::future::join_all;
+use ottla_client::ClientError;
+use ottla_client::batch::{self, Fate, PRODUCE_VERSION, Target};
+use ottla_client::cluster::Cluster;
+use ottla_client::producer::now_ms;
 use ottla_wire::compression::Codec;
 use ottla_wire::records::{BatchBuilder, BatchOptions};
 use serde::Serialize;
 
 use super::measure::{Latencies, Meter, Rates, text};
-use crate::client::batch::{self, Fate, PRODUCE_VERSION, Target};
-use crate::client::cluster::Cluster;
-use crate::client::producer::now_ms;
-use crate::client::{self, ClientError};
+use crate::bootstrap::bootstrap;
 use crate::failure::Failure;
 use crate::parse;
 use crate::profile::Session;
@@ -81,7 +82,7 @@ struct Shared {
 
 impl Produce {
     pub(super) async fn run(&self, session: &Session) -> anyhow::Result<()> {
-        let bootstrap = client::bootstrap(session).await?;
+        let bootstrap = bootstrap(session).await?;
         let mut cluster = Cluster::new(bootstrap.clone(), session.timeout);
         let deadline = Instant::now() + session.timeout;
         cluster.refresh_until(std::slice::from_ref(&self.topic), deadline).await.map_err(Failure::from)?;

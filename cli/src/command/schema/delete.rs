@@ -3,7 +3,7 @@
 use clap::Args;
 use serde::Serialize;
 
-use crate::command::topic::confirm;
+use crate::confirm::confirm;
 use crate::profile::Session;
 use crate::registry::{Registry, escaped, version_path};
 

@@ -5,6 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use ottla_client::cluster::Cluster;
+use ottla_client::groups::Coordinator;
+use ottla_client::offsets;
+use ottla_client::producer::{Producer, ProducerOptions};
+use ottla_client::records::NewRecord;
 use ottla_metadata::internal_topics::SCHEMAS;
 use ottla_proto::admin::recover_tier_request::Step;
 use ottla_proto::admin::{RecoverTierReply, RecoverTierRequest, RecoveredTopic};
@@ -13,12 +18,8 @@ use ottla_wire::compression::Codec;
 use serde::Serialize;
 
 use crate::admin::Admin;
-use crate::client::cluster::Cluster;
-use crate::client::groups::Coordinator;
-use crate::client::producer::{Producer, ProducerOptions};
-use crate::client::records::NewRecord;
-use crate::client::{self, offsets};
-use crate::command::topic::confirm;
+use crate::bootstrap::bootstrap;
+use crate::confirm::confirm;
 use crate::failure::{Failure, Failures};
 use crate::output::{self, counted};
 use crate::profile::Session;
@@ -103,7 +104,7 @@ impl Recover {
                 seen.cluster_id
             ))?;
         }
-        let bootstrap = client::bootstrap(session).await?;
+        let bootstrap = bootstrap(session).await?;
         let connect = || Cluster::new(bootstrap.clone(), session.timeout.max(CLIENT_PATIENCE_MIN));
         let restored = step(Step::Restore).await?;
         let unfinished = |error: Failure| {

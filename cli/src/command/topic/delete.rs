@@ -1,13 +1,12 @@
 //! `ottla topic delete NAME…`.
 
-use std::io::{IsTerminal, Write};
-
 use clap::Args;
 use serde::Serialize;
 
 use super::refusal;
 use crate::admin::Admin;
-use crate::failure::{Failure, Failures};
+use crate::confirm::confirm;
+use crate::failure::Failures;
 use crate::output;
 use crate::profile::Session;
 
@@ -54,26 +53,5 @@ impl Delete {
             session.output.done(&Document { deleted }, sentence)?;
         }
         Failures::check(failures)
-    }
-}
-
-/// Asks on a terminal whether to delete; elsewhere nobody could answer.
-pub(crate) fn confirm(question: &str) -> anyhow::Result<()> {
-    ask(question, "add --yes to delete without a terminal", "nothing was deleted")
-}
-
-/// Asks on a terminal; `nobody` is the failure elsewhere, `refused` the one after a no.
-pub(crate) fn ask(question: &str, nobody: &str, refused: &str) -> anyhow::Result<()> {
-    let (stdin, mut stderr) = (std::io::stdin(), std::io::stderr());
-    if !stdin.is_terminal() || !stderr.is_terminal() {
-        return Err(Failure::usage(nobody).into());
-    }
-    write!(stderr, "{question} [y/N] ")?;
-    stderr.flush()?;
-    let mut answer = String::new();
-    stdin.read_line(&mut answer)?;
-    match answer.trim().to_ascii_lowercase().as_str() {
-        "y" | "yes" => Ok(()),
-        _ => Err(Failure::new(refused).into()),
     }
 }

@@ -8,8 +8,6 @@ mod list;
 mod offsets;
 mod trim;
 
-pub(in crate::command) use delete::{ask, confirm};
-
 use clap::Subcommand;
 use ottla_proto::admin::TopicResult;
 

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use clap::Args;
+use ottla_client::ClientError;
+use ottla_client::cluster::Cluster;
+use ottla_client::offsets::{self, EARLIEST, LATEST, TopicPartition};
 use serde::Serialize;
 
-use crate::client::cluster::Cluster;
-use crate::client::offsets::{self, EARLIEST, LATEST, TopicPartition};
-use crate::client::{ClientError, bootstrap};
+use crate::bootstrap::bootstrap;
 use crate::command::consume::From;
 use crate::failure::Failure;
 use crate::output;

@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use clap::Args;
+use ottla_client::ClientError;
+use ottla_client::cluster::Cluster;
+use ottla_client::offsets;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{DeleteRecordsRequest, delete_records_request};
 use serde::Serialize;
 
 use super::offsets::partitions;
-use crate::client::ClientError;
-use crate::client::cluster::Cluster;
-use crate::client::offsets;
 use crate::command::consume::From;
+use crate::confirm::confirm;
 use crate::failure::Failure;
 use crate::profile::Session;
 
@@ -63,7 +64,7 @@ impl Trim {
     /// Before anything is asked of a cluster.
     pub(super) fn confirm(&self) -> anyhow::Result<()> {
         let question = format!("delete the oldest records in {}:{}?", self.name, self.partition);
-        if self.yes { Ok(()) } else { super::confirm(&question) }
+        if self.yes { Ok(()) } else { confirm(&question) }
     }
 
     pub(super) async fn run(&self, session: &Session) -> anyhow::Result<()> {

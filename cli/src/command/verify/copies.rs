@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use ottla_client::cluster::{Cluster, RETRY_PAUSE};
 use ottla_verify::Event;
 use ottla_wire::encode::Records;
 use ottla_wire::messages::{FetchRequest, MetadataRequest, fetch_request, metadata_request};
@@ -12,7 +13,6 @@ use ottla_wire::text::Text;
 
 use super::reader::end_of;
 use super::run::Run;
-use crate::client::cluster::{Cluster, RETRY_PAUSE};
 
 /// Since this version a follower answers consumers, too; it names topics.
 const FETCH_VERSION: i16 = 12;

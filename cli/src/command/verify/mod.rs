@@ -18,13 +18,14 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use clap::{Args, Subcommand};
 use futures_util::future::{join, join_all};
+use ottla_client::ClientError;
+use ottla_client::cluster::Cluster;
+use ottla_client::producer::now_ms;
 use ottla_verify::{Event, Header, Report, Topic, VERSION};
 
 use self::recorder::Recorder;
 use self::run::{Plan, Run};
-use crate::client::cluster::Cluster;
-use crate::client::producer::now_ms;
-use crate::client::{self, ClientError};
+use crate::bootstrap::bootstrap;
 use crate::failure::{Failure, Silent};
 use crate::output::Output;
 use crate::parse;
@@ -127,7 +128,7 @@ impl Verify {
 
     pub(crate) async fn run(&self, session: &Session) -> anyhow::Result<()> {
         let workload = &self.workload;
-        let bootstrap = client::bootstrap(session).await?;
+        let bootstrap = bootstrap(session).await?;
         let mut cluster = Cluster::new(bootstrap.clone(), session.timeout);
         let mut plan = workload.plan();
         let (created, replicas) = workload.create_topics(&mut cluster, &mut plan, session.timeout).await?;

@@ -1,9 +1,8 @@
 //! The records of a run: a key, and a value that says who wrote it and contains a checksum.
 
 use bytes::Bytes;
+use ottla_client::producer::now_ms;
 use ottla_wire::records::{BatchBuilder, BatchOptions, BuildError};
-
-use crate::client::producer::now_ms;
 
 /// Keys of a writer in a partition; record `n` has key `n` modulo this.
 const KEYS: u64 = 8;

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
+use ottla_client::cluster::Cluster;
+use ottla_client::groups::Coordinator;
 use ottla_verify::Event;
 use ottla_wire::messages::{OffsetFetchRequest, offset_fetch_request};
 use ottla_wire::text::Text;
 
 use super::run::{Run, deadline};
-use crate::client::cluster::Cluster;
-use crate::client::groups::Coordinator;
 
 /// The newest version that names one group, and topics.
 const OFFSET_FETCH_VERSION: i16 = 7;

@@ -5,6 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ottla_client::ClientError;
+use ottla_client::cluster::{Cluster, RETRY_PAUSE};
+use ottla_client::fetcher;
+use ottla_client::offsets::{self, LATEST};
 use ottla_verify::Event;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{FetchRequest, fetch_request, fetch_response};
@@ -12,10 +16,6 @@ use ottla_wire::text::Text;
 
 use super::payload::Name;
 use super::run::{Run, deadline};
-use crate::client::ClientError;
-use crate::client::cluster::{Cluster, RETRY_PAUSE};
-use crate::client::fetcher;
-use crate::client::offsets::{self, LATEST};
 
 /// Newest version of Fetch that is asked: it names topics.
 const FETCH_VERSION: i16 = 12;

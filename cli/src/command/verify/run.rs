@@ -3,10 +3,11 @@
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
+use ottla_client::Bootstrap;
+use ottla_client::cluster::Cluster;
+
 use super::payload::Maker;
 use super::recorder::Recorder;
-use crate::client::Bootstrap;
-use crate::client::cluster::Cluster;
 
 /// How long an answer may take where nobody holds it back: what stands still is given up and tried elsewhere.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);

@@ -2,14 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use ottla_client::ClientError;
+use ottla_client::cluster::{Cluster, RETRY_PAUSE};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{
     CreateTopicsRequest, DeleteTopicsRequest, create_topics_request, delete_topics_request,
 };
 use ottla_wire::text::Text;
-
-use crate::client::ClientError;
-use crate::client::cluster::{Cluster, RETRY_PAUSE};
 
 /// Newest version of both APIs that is asked: they name topics.
 const CREATE_VERSION: i16 = 5;
@@ -77,7 +76,7 @@ pub(super) async fn create(
 async fn await_leaders(cluster: &mut Cluster, name: &str, deadline: Instant) -> Result<(), ClientError> {
     loop {
         let known = cluster.refresh(&[name.to_owned()]).await;
-        let led = |topic: &crate::client::cluster::Topic| {
+        let led = |topic: &ottla_client::cluster::Topic| {
             !topic.leaders.is_empty()
                 && topic.leaders.keys().all(|partition| cluster.leader(name, *partition).is_some())
         };

@@ -3,6 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use ottla_client::ClientError;
+use ottla_client::cluster::Cluster;
+use ottla_client::transactional_producer::Transactional;
 use ottla_verify::Event;
 
 use super::payload::Name;
@@ -10,9 +13,6 @@ use super::places;
 use super::reader::{Lane, Runs, end_of};
 use super::run::{Dice, Run, deadline};
 use super::writer::{Choice, TRANSACTION_TIMEOUT_MS, end, send};
-use crate::client::ClientError;
-use crate::client::cluster::Cluster;
-use crate::client::transactional_producer::Transactional;
 
 /// Of one partition in one transaction: transactions stay small, so that there are many.
 const FETCH_BYTES_MAX: i32 = 32 * 1024;

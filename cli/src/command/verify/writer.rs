@@ -3,14 +3,14 @@
 
 use std::collections::HashMap;
 
+use ottla_client::ClientError;
+use ottla_client::batch::{self, Fate, PRODUCE_VERSION, Target};
+use ottla_client::cluster::RETRY_PAUSE;
+use ottla_client::transactional_producer::{Ended, Transactional};
 use ottla_verify::{Event, Outcome};
 
 use super::payload::Name;
 use super::run::{Dice, Pace, Run, deadline};
-use crate::client::ClientError;
-use crate::client::batch::{self, Fate, PRODUCE_VERSION, Target};
-use crate::client::cluster::RETRY_PAUSE;
-use crate::client::transactional_producer::{Ended, Transactional};
 
 /// Most partitions of one transaction.
 const TRANSACTION_PARTITIONS_MAX: u32 = 4;

@@ -116,7 +116,7 @@ impl Beginning {
 
     /// Takes what the nodes have agreed on, if the disks still fit it: Kafka may have run while this node waited. Blocks.
     pub(crate) fn agree(&mut self, config: &NodeConfig, agreement: Arc<Agreement>) -> anyhow::Result<()> {
-        super::claims::refuse_used(config, true)?;
+        super::disk_users::refuse_used(config, true)?;
         let report = Survey::read(config)?.report;
         roll_call::refuse(kafka::admit(&agreement, &report))?;
         self.cluster_id = Some(report.cluster_id);

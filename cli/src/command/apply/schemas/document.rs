@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{IMPORT, LEVEL, Place, READWRITE, Subject, Subjects, Version, WHOLE, shown};
-use crate::command::apply::document::twice;
+use crate::command::apply::duplicates::twice;
 use crate::failure::Failure;
 use crate::registry::shapes::{self, Definition, LEVELS, Reference, one_of};
 

@@ -8,26 +8,28 @@ use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{MetadataRequest, Request, metadata_request};
 use ottla_wire::text::Text;
 
-use super::connection::Connection;
-use super::{Bootstrap, ClientError};
+use crate::connection::Connection;
+use crate::{Bootstrap, ClientError};
 
 /// Newest version of Metadata that is asked: it names topics.
 const METADATA_VERSION: i16 = 12;
 /// Pause between two looks at the metadata while a leader is missing.
-pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(50);
+pub const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// A broker may hear of a topic that was just created so much later than the controller. Who mistypes a name waits as long.
 const NEWS_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// A topic as the cluster knows it: leaders by partition, -1 where there is none, and their epochs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Topic {
-    pub(crate) leaders: BTreeMap<i32, i32>,
-    pub(crate) epochs: BTreeMap<i32, i32>,
+pub struct Topic {
+    /// The node ID for each partition.
+    pub leaders: BTreeMap<i32, i32>,
+    /// The leader epoch for each partition.
+    pub epochs: BTreeMap<i32, i32>,
 }
 
 /// The cluster as this client sees it.
 #[derive(Debug)]
-pub(crate) struct Cluster {
+pub struct Cluster {
     bootstrap: Vec<String>,
     security: ClientSecurity,
     brokers: HashMap<i32, String>,
@@ -41,7 +43,7 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     /// A cluster of which nothing is known but addresses.
-    pub(crate) fn new(bootstrap: Bootstrap, timeout: Duration) -> Self {
+    pub fn new(bootstrap: Bootstrap, timeout: Duration) -> Self {
         Self {
             bootstrap: bootstrap.addresses,
             security: bootstrap.security,
@@ -54,56 +56,56 @@ impl Cluster {
     }
 
     /// How long an answer may take.
-    pub(crate) fn timeout(&self) -> Duration {
+    pub fn timeout(&self) -> Duration {
         self.timeout
     }
 
     /// How brokers are spoken to.
-    pub(crate) fn security(&self) -> ClientSecurity {
+    pub fn security(&self) -> ClientSecurity {
         self.security.clone()
     }
 
     /// A topic that [`Self::refresh`] has found.
-    pub(crate) fn topic(&self, name: &str) -> Option<&Topic> {
+    pub fn topic(&self, name: &str) -> Option<&Topic> {
         self.topics.get(name)
     }
 
     /// The brokers that are known, in order.
-    pub(crate) fn broker_ids(&self) -> Vec<i32> {
+    pub fn broker_ids(&self) -> Vec<i32> {
         let mut ids: Vec<i32> = self.brokers.keys().copied().collect();
         ids.sort_unstable();
         ids
     }
 
     /// The address of a broker.
-    pub(crate) fn address(&self, id: i32) -> Option<&str> {
+    pub fn address(&self, id: i32) -> Option<&str> {
         self.brokers.get(&id).map(String::as_str)
     }
 
     /// The leader of a partition; `None`: there is none now.
-    pub(crate) fn leader(&self, topic: &str, partition: i32) -> Option<i32> {
+    pub fn leader(&self, topic: &str, partition: i32) -> Option<i32> {
         let leader = *self.topics.get(topic)?.leaders.get(&partition)?;
         self.brokers.contains_key(&leader).then_some(leader)
     }
 
     /// The epoch of the leader of a partition; -1: not known.
-    pub(crate) fn leader_epoch(&self, topic: &str, partition: i32) -> i32 {
+    pub fn leader_epoch(&self, topic: &str, partition: i32) -> i32 {
         let epoch = self.topics.get(topic).and_then(|topic| topic.epochs.get(&partition));
         epoch.copied().unwrap_or(-1)
     }
 
     /// Forgets all connections: what is on its way on them is not waited for.
-    pub(crate) fn disconnect(&mut self) {
+    pub fn disconnect(&mut self) {
         self.connections.clear();
     }
 
     /// How many brokers are known.
-    pub(crate) fn broker_count(&self) -> usize {
+    pub fn broker_count(&self) -> usize {
         self.brokers.len()
     }
 
     /// The finalized level of a feature, as some broker tells it; 0: none.
-    pub(crate) async fn feature(&mut self, name: &str) -> Result<i16, ClientError> {
+    pub async fn feature(&mut self, name: &str) -> Result<i16, ClientError> {
         let mut addresses: Vec<String> = self.brokers.values().cloned().collect();
         addresses.extend(self.bootstrap.iter().cloned());
         let mut last = None;
@@ -121,7 +123,7 @@ impl Cluster {
     }
 
     /// Looks up topics again, on any broker that answers. A topic that does not exist is an error.
-    pub(crate) async fn refresh(&mut self, topics: &[String]) -> Result<(), ClientError> {
+    pub async fn refresh(&mut self, topics: &[String]) -> Result<(), ClientError> {
         let request = MetadataRequest {
             topics: Some(
                 topics
@@ -166,11 +168,7 @@ impl Cluster {
     }
 
     /// As [`Self::refresh`], but tries again until the deadline while the reason may pass.
-    pub(crate) async fn refresh_until(
-        &mut self,
-        topics: &[String],
-        deadline: Instant,
-    ) -> Result<(), ClientError> {
+    pub async fn refresh_until(&mut self, topics: &[String], deadline: Instant) -> Result<(), ClientError> {
         let news_deadline = deadline.min(Instant::now() + NEWS_DELAY_MAX);
         let may_pass = |error: &ClientError| {
             let until = if is_unknown_topic(error) { news_deadline } else { deadline };
@@ -187,7 +185,7 @@ impl Cluster {
     }
 
     /// Asks the first broker that answers.
-    pub(crate) async fn ask_any<R: Request>(
+    pub async fn ask_any<R: Request>(
         &mut self,
         request: &R,
         newest: i16,
@@ -213,7 +211,7 @@ impl Cluster {
     }
 
     /// Asks one broker by its id.
-    pub(crate) async fn ask<R: Request>(
+    pub async fn ask<R: Request>(
         &mut self,
         broker: i32,
         request: &R,
@@ -227,7 +225,7 @@ impl Cluster {
     }
 
     /// Asks one broker by its address.
-    pub(crate) async fn ask_at<R: Request>(
+    pub async fn ask_at<R: Request>(
         &mut self,
         address: &str,
         request: &R,
@@ -237,7 +235,7 @@ impl Cluster {
     }
 
     /// As [`Self::ask_at`], for requests that the broker holds on to.
-    pub(crate) async fn ask_at_within<R: Request>(
+    pub async fn ask_at_within<R: Request>(
         &mut self,
         address: &str,
         request: &R,
@@ -251,7 +249,7 @@ impl Cluster {
     }
 
     /// The connection to a broker, out of the pool; [`Self::keep`] gives it back.
-    pub(crate) async fn take_connection(&mut self, address: &str) -> Result<Connection, ClientError> {
+    pub async fn take_connection(&mut self, address: &str) -> Result<Connection, ClientError> {
         match self.connections.remove(address) {
             Some(connection) if !connection.is_over() => Ok(connection),
             _ => Connection::open(address, &self.security, self.timeout).await,
@@ -259,7 +257,7 @@ impl Cluster {
     }
 
     /// Puts a connection back, unless what was asked on it broke it.
-    pub(crate) fn keep<T>(&mut self, address: &str, connection: Connection, answer: &Result<T, ClientError>) {
+    pub fn keep<T>(&mut self, address: &str, connection: Connection, answer: &Result<T, ClientError>) {
         let broken = matches!(answer, Err(ClientError::Connection { .. } | ClientError::Garbled { .. }));
         if !broken {
             self.connections.insert(address.to_owned(), connection);

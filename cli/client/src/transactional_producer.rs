@@ -14,9 +14,9 @@ use ottla_wire::messages::{
 };
 use ottla_wire::text::Text;
 
-use super::ClientError;
-use super::batch::{self, Fate, PRODUCE_VERSION, PRODUCE_VERSION_ADDED, Target};
-use super::cluster::{Cluster, RETRY_PAUSE};
+use crate::ClientError;
+use crate::batch::{self, Fate, PRODUCE_VERSION, PRODUCE_VERSION_ADDED, Target};
+use crate::cluster::{Cluster, RETRY_PAUSE};
 
 /// The feature that decides between the two protocols.
 const FEATURE: &str = "transaction.version";
@@ -35,7 +35,7 @@ const TRANSACTION: i8 = 1;
 
 /// How an end went.
 #[derive(Debug)]
-pub(crate) enum Ended {
+pub enum Ended {
     /// As it was asked for.
     Done,
     /// The cluster refused at the first attempt: what was open is aborted.
@@ -46,8 +46,9 @@ pub(crate) enum Ended {
 
 /// A producer with a transactional id.
 #[derive(Debug)]
-pub(crate) struct Transactional {
-    pub(crate) cluster: Cluster,
+pub struct Transactional {
+    /// Its connections and metadata.
+    pub cluster: Cluster,
     id: String,
     timeout_ms: i32,
     producer_id: i64,
@@ -62,7 +63,7 @@ pub(crate) struct Transactional {
 
 impl Transactional {
     /// A producer that must be [`init`](Self::init)ialised first. `timeout_ms`: the cluster aborts what is open for longer.
-    pub(crate) fn new(cluster: Cluster, id: String, timeout_ms: i32) -> Self {
+    pub fn new(cluster: Cluster, id: String, timeout_ms: i32) -> Self {
         Self {
             cluster,
             id,
@@ -78,17 +79,17 @@ impl Transactional {
     }
 
     /// Id and epoch for the batches of the transaction that is open.
-    pub(crate) fn producer(&self) -> (i64, i16) {
+    pub fn producer(&self) -> (i64, i16) {
         (self.producer_id, self.producer_epoch)
     }
 
     /// The sequence of the next batch of a partition.
-    pub(crate) fn sequence(&self, topic: &str, partition: i32) -> i32 {
+    pub fn sequence(&self, topic: &str, partition: i32) -> i32 {
         self.sequences.get(&(topic.to_owned(), partition)).copied().unwrap_or(0)
     }
 
     /// As a process that begins: what is open under this id is ended, and older producers of it are fenced.
-    pub(crate) async fn init(&mut self, deadline: Instant) -> Result<(), ClientError> {
+    pub async fn init(&mut self, deadline: Instant) -> Result<(), ClientError> {
         self.second = self.cluster.feature(FEATURE).await.unwrap_or(0) >= 2;
         let request = InitProducerIdRequest {
             transactional_id: Some(Text::from(&self.id)),
@@ -123,7 +124,7 @@ impl Transactional {
     }
 
     /// Writes a batch that was built with [`Self::producer`] and [`Self::sequence`].
-    pub(crate) async fn send(
+    pub async fn send(
         &mut self,
         (topic, partition): (&str, i32),
         batch: &Bytes,
@@ -182,7 +183,7 @@ impl Transactional {
     }
 
     /// Puts a group's offsets into the transaction.
-    pub(crate) async fn commit_offsets(
+    pub async fn commit_offsets(
         &mut self,
         group: &str,
         topic: &str,
@@ -250,7 +251,7 @@ impl Transactional {
     }
 
     /// Ends the transaction that is open.
-    pub(crate) async fn end(&mut self, commit: bool, deadline: Instant) -> Ended {
+    pub async fn end(&mut self, commit: bool, deadline: Instant) -> Ended {
         let request = EndTxnRequest {
             transactional_id: Text::from(&self.id),
             producer_id: self.producer_id,
@@ -278,7 +279,7 @@ impl Transactional {
     }
 
     /// Where a group has come to, when no transaction that would move it is open; -1 where it has committed nothing.
-    pub(crate) async fn committed(
+    pub async fn committed(
         &mut self,
         group: &str,
         topic: &str,

@@ -3,11 +3,11 @@
 
 use ottla_wire::partitioner::partition_of_key;
 
-use super::records::NewRecord;
+use crate::records::NewRecord;
 
 /// Chooses partitions of one topic.
 #[derive(Debug)]
-pub(crate) struct Partitioner {
+pub struct Partitioner {
     partitions: Vec<i32>,
     sticky: usize,
     stuck_bytes: usize,
@@ -16,13 +16,13 @@ pub(crate) struct Partitioner {
 
 impl Partitioner {
     /// `partitions` are all of the topic, rising from 0. `seed` spreads where keyless records begin.
-    pub(crate) fn new(partitions: Vec<i32>, seed: usize, sticky_bytes_max: usize) -> Self {
+    pub fn new(partitions: Vec<i32>, seed: usize, sticky_bytes_max: usize) -> Self {
         let sticky = if partitions.is_empty() { 0 } else { seed % partitions.len() };
         Self { partitions, sticky, stuck_bytes: 0, sticky_bytes_max }
     }
 
     /// The partition for a record.
-    pub(crate) fn choose(&mut self, record: &NewRecord) -> i32 {
+    pub fn choose(&mut self, record: &NewRecord) -> i32 {
         let count = self.partitions.len();
         if count == 0 {
             return 0;

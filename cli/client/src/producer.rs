@@ -14,35 +14,39 @@ use ottla_wire::messages::{InitProducerIdRequest, ProduceRequest, ProduceRespons
 use ottla_wire::records::{BatchBuilder, BatchOptions};
 use ottla_wire::text::Text;
 
-use super::ClientError;
-use super::cluster::{Cluster, RETRY_PAUSE};
-use super::records::NewRecord;
+use crate::ClientError;
+use crate::cluster::{Cluster, RETRY_PAUSE};
+use crate::records::NewRecord;
 
 /// Newest version of Produce that is asked: it names topics.
 const PRODUCE_VERSION: i16 = 12;
 /// Newest version of InitProducerId that is asked.
 const INIT_PRODUCER_ID_VERSION: i16 = 4;
 /// Plain bytes after which a batch is closed: half of the usual message.max.bytes.
-pub(crate) const BATCH_BYTES: usize = 512 * 1024;
+pub const BATCH_BYTES: usize = 512 * 1024;
 /// Plain bytes that wait at most; then they are sent before more is taken.
 const WAITING_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// How records are written.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct ProducerOptions {
+pub struct ProducerOptions {
     /// -1: all; 1: the leader; 0: none.
-    pub(crate) acks: i16,
-    pub(crate) codec: Codec,
+    pub acks: i16,
+    /// How batches are compressed.
+    pub codec: Codec,
 }
 
 /// What was written of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Written {
+pub struct Written {
     /// Offset of the first record; -1 when the broker was not asked (acks=0).
-    pub(crate) first_offset: i64,
-    pub(crate) last_offset: i64,
-    pub(crate) records: u64,
-    pub(crate) bytes: u64,
+    pub first_offset: i64,
+    /// Offset of the last record.
+    pub last_offset: i64,
+    /// How many records were written.
+    pub records: u64,
+    /// How many bytes were written.
+    pub bytes: u64,
 }
 
 /// Records of one partition that wait, in batches; the first batch is the next to be sent.
@@ -64,7 +68,7 @@ struct Pending {
 
 /// Writes to one topic.
 #[derive(Debug)]
-pub(crate) struct Producer {
+pub struct Producer {
     cluster: Cluster,
     topic: String,
     options: ProducerOptions,
@@ -76,7 +80,7 @@ pub(crate) struct Producer {
 
 impl Producer {
     /// Asks for the topic's partitions, and for a producer id when acks=all.
-    pub(crate) async fn new(
+    pub async fn new(
         mut cluster: Cluster,
         topic: &str,
         options: ProducerOptions,
@@ -124,7 +128,7 @@ impl Producer {
     }
 
     /// The partitions of the topic.
-    pub(crate) fn partitions(&self) -> Vec<i32> {
+    pub fn partitions(&self) -> Vec<i32> {
         self.cluster
             .topic(&self.topic)
             .map(|topic| topic.leaders.keys().copied().collect())
@@ -132,7 +136,7 @@ impl Producer {
     }
 
     /// Takes a record; sends when enough have come together.
-    pub(crate) async fn add(&mut self, partition: i32, mut record: NewRecord) -> Result<(), ClientError> {
+    pub async fn add(&mut self, partition: i32, mut record: NewRecord) -> Result<(), ClientError> {
         record.timestamp_ms.get_or_insert_with(now_ms);
         let bytes = record.bytes();
         let queue = self.queues.entry(partition).or_default();
@@ -157,12 +161,12 @@ impl Producer {
     }
 
     /// What was written so far, by partition.
-    pub(crate) fn written(&self) -> impl Iterator<Item = (i32, Written)> {
+    pub fn written(&self) -> impl Iterator<Item = (i32, Written)> {
         self.queues.iter().filter_map(|(partition, queue)| Some((*partition, queue.written?)))
     }
 
     /// Sends all that waits; each batch may take as long as the timeout.
-    pub(crate) async fn flush(&mut self) -> Result<(), ClientError> {
+    pub async fn flush(&mut self) -> Result<(), ClientError> {
         let mut deadline = Instant::now() + self.cluster.timeout();
         while self.waiting_bytes > 0 {
             let before = self.waiting_bytes;
@@ -373,7 +377,7 @@ fn request(topic: &Text, acks: i16, limit: Duration, batches: Vec<(i32, Bytes)>)
 }
 
 /// Milliseconds since 1970.
-pub(crate) fn now_ms() -> i64 {
+pub fn now_ms() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
@@ -384,7 +388,7 @@ mod tests {
 
     fn producer() -> Producer {
         Producer {
-            cluster: Cluster::new(crate::client::Bootstrap::default(), Duration::from_secs(1)),
+            cluster: Cluster::new(crate::Bootstrap::default(), Duration::from_secs(1)),
             topic: "t".into(),
             options: ProducerOptions { acks: -1, codec: Codec::None },
             producer_id: 7,

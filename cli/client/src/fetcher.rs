@@ -14,11 +14,11 @@ use ottla_wire::messages::{FetchRequest, FetchResponse, fetch_request, fetch_res
 use ottla_wire::records::{Aborted, Batches};
 use ottla_wire::text::Text;
 
-use super::ClientError;
-use super::cluster::{Cluster, RETRY_PAUSE};
-use super::connection::Connection;
-use super::offsets::{self, TopicPartition};
-use super::records::Consumed;
+use crate::ClientError;
+use crate::cluster::{Cluster, RETRY_PAUSE};
+use crate::connection::Connection;
+use crate::offsets::{self, TopicPartition};
+use crate::records::Consumed;
 
 /// Newest version of Fetch that is asked: it names topics.
 const FETCH_VERSION: i16 = 12;
@@ -42,7 +42,7 @@ struct Answer {
 }
 
 /// Reads partitions from given offsets on.
-pub(crate) struct Fetcher {
+pub struct Fetcher {
     cluster: Cluster,
     positions: BTreeMap<TopicPartition, i64>,
     read_committed: bool,
@@ -56,11 +56,7 @@ pub(crate) struct Fetcher {
 
 impl Fetcher {
     /// Reads from `positions` on.
-    pub(crate) fn new(
-        cluster: Cluster,
-        positions: BTreeMap<TopicPartition, i64>,
-        read_committed: bool,
-    ) -> Self {
+    pub fn new(cluster: Cluster, positions: BTreeMap<TopicPartition, i64>, read_committed: bool) -> Self {
         Self {
             cluster,
             positions,
@@ -74,18 +70,18 @@ impl Fetcher {
     }
 
     /// The next offset of each partition.
-    pub(crate) fn positions(&self) -> &BTreeMap<TopicPartition, i64> {
+    pub fn positions(&self) -> &BTreeMap<TopicPartition, i64> {
         &self.positions
     }
 
     /// Gives the cluster back; what is under way is dropped.
-    pub(crate) fn into_cluster(self) -> Cluster {
+    pub fn into_cluster(self) -> Cluster {
         self.cluster
     }
 
     /// The next records; empty if a poll returned nothing. You can drop this future while it waits: the next call continues with
     /// the pending requests.
-    pub(crate) async fn next(&mut self) -> Result<Vec<Consumed>, ClientError> {
+    pub async fn next(&mut self) -> Result<Vec<Consumed>, ClientError> {
         if self.stale {
             tokio::time::sleep(RETRY_PAUSE).await;
             let mut topics: Vec<String> = self.positions.keys().map(|(topic, _)| topic.to_string()).collect();
@@ -243,7 +239,7 @@ async fn poll(
 }
 
 /// Puts the records of a partition from `position` on behind `records`; gives the next offset.
-pub(crate) fn read(
+pub fn read(
     partition: &TopicPartition,
     position: i64,
     read_committed: bool,

@@ -19,9 +19,9 @@ use ottla_wire::messages::{
 use ottla_wire::persisted::{ConsumerProtocolAssignment, decode_consumer_protocol};
 use ottla_wire::text::Text;
 
-use super::ClientError;
-use super::cluster::{Cluster, RETRY_PAUSE};
-use super::offsets::{self, LATEST, TopicPartition};
+use crate::ClientError;
+use crate::cluster::{Cluster, RETRY_PAUSE};
+use crate::offsets::{self, LATEST, TopicPartition};
 
 // Newest versions that are asked: those that name topics and one group.
 const FIND_COORDINATOR_VERSION: i16 = 3;
@@ -50,38 +50,49 @@ const DEAD_LETTERS_FROM: i16 = 2;
 
 /// A committed offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Committed {
-    pub(crate) offset: i64,
-    pub(crate) metadata: String,
+pub struct Committed {
+    /// The next record that the group will read.
+    pub offset: i64,
+    /// Any text that the consumer committed with it.
+    pub metadata: String,
     /// Of share groups, whose members finish records in any order: how many are left, if the coordinator knows.
-    pub(crate) left: Option<i64>,
+    pub left: Option<i64>,
 }
 
 /// A member, of whichever protocol.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct GroupMember {
-    pub(crate) member_id: String,
-    pub(crate) instance_id: Option<String>,
-    pub(crate) client_id: String,
-    pub(crate) client_host: String,
+pub struct GroupMember {
+    /// Identifies this session of the member.
+    pub member_id: String,
+    /// The `group.instance.id` of a static member.
+    pub instance_id: Option<String>,
+    /// Its `client.id`.
+    pub client_id: String,
+    /// The address that the coordinator sees.
+    pub client_host: String,
     /// Of the protocols of consumer and share groups only.
-    pub(crate) epoch: Option<i32>,
-    pub(crate) partitions: Vec<TopicPartition>,
+    pub epoch: Option<i32>,
+    /// Its current assignment.
+    pub partitions: Vec<TopicPartition>,
 }
 
 /// A group as its coordinator sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Described {
-    pub(crate) group_type: &'static str,
-    pub(crate) state: String,
+pub struct Described {
+    /// The name of the group's protocol.
+    pub group_type: &'static str,
+    /// Kafka's name of the state, such as `Stable`.
+    pub state: String,
     /// Of the assignment: the members' protocol or the server's assignor; empty without members.
-    pub(crate) assignor: String,
-    pub(crate) coordinator: String,
-    pub(crate) members: Vec<GroupMember>,
+    pub assignor: String,
+    /// The broker that coordinates the group.
+    pub coordinator: String,
+    /// Its current members.
+    pub members: Vec<GroupMember>,
 }
 
 /// All groups of the cluster, by id; each broker lists those that it coordinates.
-pub(crate) async fn list(
+pub async fn list(
     cluster: &mut Cluster,
     states: &[String],
     types: &[String],
@@ -109,19 +120,19 @@ pub(crate) async fn list(
 }
 
 /// One group's coordinator.
-pub(crate) struct Coordinator<'a> {
+pub struct Coordinator<'a> {
     cluster: &'a mut Cluster,
     group: Text,
 }
 
 impl<'a> Coordinator<'a> {
     /// Of this group.
-    pub(crate) fn new(cluster: &'a mut Cluster, group: &str) -> Self {
+    pub fn new(cluster: &'a mut Cluster, group: &str) -> Self {
         Self { cluster, group: Text::from(group) }
     }
 
     /// As whichever kind of group it is; `None`: there is no such group.
-    pub(crate) async fn describe(&mut self) -> Result<Option<Described>, ClientError> {
+    pub async fn describe(&mut self) -> Result<Option<Described>, ClientError> {
         let groups = vec![self.group.clone()];
         let request =
             ConsumerGroupDescribeRequest { group_ids: groups.clone(), include_authorized_operations: false };
@@ -203,7 +214,7 @@ impl<'a> Coordinator<'a> {
     }
 
     /// Where the records go that a share group gives up; `None`: nowhere, or the caller may not know.
-    pub(crate) async fn dead_letter_topic(&mut self) -> Result<Option<String>, ClientError> {
+    pub async fn dead_letter_topic(&mut self) -> Result<Option<String>, ClientError> {
         if self.cluster.feature(SHARE_VERSION).await? < DEAD_LETTERS_FROM {
             return Ok(None);
         }
@@ -279,7 +290,7 @@ impl<'a> Coordinator<'a> {
     }
 
     /// Everything that the group has committed; of a share group where its members go on.
-    pub(crate) async fn committed(&mut self) -> Result<BTreeMap<TopicPartition, Committed>, ClientError> {
+    pub async fn committed(&mut self) -> Result<BTreeMap<TopicPartition, Committed>, ClientError> {
         let request = OffsetFetchRequest { group_id: self.group.clone(), topics: None, ..Default::default() };
         let (answer, _) = self.ask(&request, OFFSET_FETCH_VERSION, |answer| answer.error_code).await?;
         let mut committed = BTreeMap::new();
@@ -301,10 +312,7 @@ impl<'a> Coordinator<'a> {
     }
 
     /// As [`Self::commit`] of a group that is no share group, but asks once: what is sent again may come behind a later commit.
-    pub(crate) async fn commit_once(
-        &mut self,
-        offsets: &BTreeMap<TopicPartition, i64>,
-    ) -> Result<(), ClientError> {
+    pub async fn commit_once(&mut self, offsets: &BTreeMap<TopicPartition, i64>) -> Result<(), ClientError> {
         let (answer, _) = self.try_ask(&self.commitment(offsets), OFFSET_COMMIT_VERSION).await?;
         match commit_code(&answer) {
             0 => Ok(()),
@@ -313,10 +321,7 @@ impl<'a> Coordinator<'a> {
     }
 
     /// Commits offsets as nobody's member: only a group without members takes them.
-    pub(crate) async fn commit(
-        &mut self,
-        offsets: &BTreeMap<TopicPartition, i64>,
-    ) -> Result<(), ClientError> {
+    pub async fn commit(&mut self, offsets: &BTreeMap<TopicPartition, i64>) -> Result<(), ClientError> {
         match self.ask(&self.commitment(offsets), OFFSET_COMMIT_VERSION, commit_code).await {
             // For other types, the commit would have created the group. So this is a share group.
             Err(ClientError::Refused { code: ErrorCode::GroupIdNotFound, .. }) => {
@@ -327,7 +332,7 @@ impl<'a> Coordinator<'a> {
     }
 
     /// Commits offsets with the notes that their consumers had added, for a group without members that is no share group.
-    pub(crate) async fn commit_with_metadata(
+    pub async fn commit_with_metadata(
         &mut self,
         offsets: &BTreeMap<TopicPartition, (i64, &str)>,
     ) -> Result<(), ClientError> {
@@ -368,7 +373,7 @@ impl<'a> Coordinator<'a> {
     }
 
     /// Deletes the group with its offsets.
-    pub(crate) async fn delete(&mut self) -> Result<(), ClientError> {
+    pub async fn delete(&mut self) -> Result<(), ClientError> {
         let request = DeleteGroupsRequest { groups_names: vec![self.group.clone()] };
         let read = |answer: &<DeleteGroupsRequest as Request>::Response| {
             answer.results.first().map_or(0, |result| result.error_code)
@@ -377,7 +382,7 @@ impl<'a> Coordinator<'a> {
     }
 
     /// Deletes offsets of these partitions; gives a code for each that was refused.
-    pub(crate) async fn delete_offsets(
+    pub async fn delete_offsets(
         &mut self,
         partitions: &BTreeSet<TopicPartition>,
     ) -> Result<BTreeMap<TopicPartition, ErrorCode>, ClientError> {
@@ -575,7 +580,7 @@ fn partitions(topic: &str, numbers: Vec<i32>) -> Vec<TopicPartition> {
 }
 
 /// Where partitions end; those of topics that are gone are left out.
-pub(crate) async fn ends(
+pub async fn ends(
     cluster: &mut Cluster,
     partitions: impl Iterator<Item = TopicPartition>,
 ) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {

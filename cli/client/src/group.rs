@@ -19,16 +19,16 @@ use ottla_wire::persisted::{
 };
 use ottla_wire::text::Text;
 
-use super::ClientError;
-use super::cluster::{Cluster, RETRY_PAUSE};
-use super::offsets::TopicPartition;
+use crate::ClientError;
+use crate::cluster::{Cluster, RETRY_PAUSE};
+use crate::offsets::TopicPartition;
 
 /// A member that is silent for longer is put out of the group.
 const SESSION_TIMEOUT_MS: i32 = 10_000;
 /// How long the group waits for its members to join again.
 const REBALANCE_TIMEOUT_MS: i32 = 60_000;
 /// How often a heartbeat is sent: a third of the session.
-pub(crate) const HEARTBEAT_PAUSE: Duration = Duration::from_secs(3);
+pub const HEARTBEAT_PAUSE: Duration = Duration::from_secs(3);
 /// The assignment that all kinds of clients know.
 const ASSIGNOR: &str = "range";
 const PROTOCOL_TYPE: &str = "consumer";
@@ -45,7 +45,7 @@ const OFFSET_FETCH_VERSION: i16 = 7;
 
 /// How the group stands after a heartbeat or a commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub enum Standing {
     /// The member keeps what it has.
     Stable,
     /// It must join again.
@@ -54,7 +54,7 @@ pub(crate) enum Standing {
 
 /// A member.
 #[derive(Debug)]
-pub(crate) struct Member {
+pub struct Member {
     cluster: Cluster,
     group: Text,
     topics: Vec<String>,
@@ -65,7 +65,7 @@ pub(crate) struct Member {
 
 impl Member {
     /// Of no generation yet.
-    pub(crate) fn new(cluster: Cluster, group: &str, topics: Vec<String>) -> Self {
+    pub fn new(cluster: Cluster, group: &str, topics: Vec<String>) -> Self {
         Self {
             cluster,
             group: Text::from(group),
@@ -77,7 +77,7 @@ impl Member {
     }
 
     /// Joins, as often as the group asks for it; gives the partitions of this member.
-    pub(crate) async fn join(&mut self) -> Result<Vec<TopicPartition>, ClientError> {
+    pub async fn join(&mut self) -> Result<Vec<TopicPartition>, ClientError> {
         let mut deadline = Instant::now() + self.cluster.timeout();
         loop {
             let error = match self.join_once().await {
@@ -199,7 +199,7 @@ impl Member {
     }
 
     /// Tells the group that this member is alive.
-    pub(crate) async fn heartbeat(&mut self) -> Result<Standing, ClientError> {
+    pub async fn heartbeat(&mut self) -> Result<Standing, ClientError> {
         let request = HeartbeatRequest {
             group_id: self.group.clone(),
             generation_id: self.generation,
@@ -211,7 +211,7 @@ impl Member {
     }
 
     /// Where the group has come to; -1 where it has committed nothing.
-    pub(crate) async fn committed(
+    pub async fn committed(
         &mut self,
         partitions: &[TopicPartition],
     ) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
@@ -263,10 +263,7 @@ impl Member {
     }
 
     /// Commits the next offsets to be read.
-    pub(crate) async fn commit(
-        &mut self,
-        offsets: &BTreeMap<TopicPartition, i64>,
-    ) -> Result<Standing, ClientError> {
+    pub async fn commit(&mut self, offsets: &BTreeMap<TopicPartition, i64>) -> Result<Standing, ClientError> {
         let mut topics: BTreeMap<&str, Vec<offset_commit_request::Partition>> = BTreeMap::new();
         for ((topic, partition_index), committed_offset) in offsets {
             topics.entry(topic).or_default().push(offset_commit_request::Partition {
@@ -302,7 +299,7 @@ impl Member {
     }
 
     /// Leaves, so that the others need not wait for the session to end.
-    pub(crate) async fn leave(&mut self) -> Result<(), ClientError> {
+    pub async fn leave(&mut self) -> Result<(), ClientError> {
         if self.member_id.is_empty() {
             return Ok(());
         }
@@ -409,7 +406,7 @@ mod tests {
 
     fn member() -> Member {
         let mut member = Member::new(
-            Cluster::new(crate::client::Bootstrap::default(), Duration::from_secs(1)),
+            Cluster::new(crate::Bootstrap::default(), Duration::from_secs(1)),
             "g",
             vec!["t".into()],
         );

@@ -11,13 +11,13 @@ use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{InitProducerIdRequest, ProduceRequest, produce_request};
 use ottla_wire::text::Text;
 
-use super::ClientError;
-use super::cluster::{Cluster, RETRY_PAUSE};
+use crate::ClientError;
+use crate::cluster::{Cluster, RETRY_PAUSE};
 
 /// Newest version of Produce that is asked: it names topics, and from it on a transaction's partitions add themselves.
-pub(crate) const PRODUCE_VERSION: i16 = 12;
+pub const PRODUCE_VERSION: i16 = 12;
 /// Newest version of Produce of transactions whose partitions are added by hand.
-pub(crate) const PRODUCE_VERSION_ADDED: i16 = 11;
+pub const PRODUCE_VERSION_ADDED: i16 = 11;
 /// Newest version of InitProducerId that is asked.
 const INIT_PRODUCER_ID_VERSION: i16 = 4;
 /// How long a leader may wait for its followers before it answers; the batch is sent again then.
@@ -27,7 +27,7 @@ const WAY: Duration = Duration::from_secs(1);
 
 /// What became of a batch.
 #[derive(Debug)]
-pub(crate) enum Fate {
+pub enum Fate {
     /// Acknowledged: its first offset, -1 where the broker no longer knows it.
     Written(i64),
     /// Certainly not in the log.
@@ -38,22 +38,21 @@ pub(crate) enum Fate {
 
 /// Where a batch goes and how.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Target<'a> {
-    pub(crate) topic: &'a str,
-    pub(crate) partition: i32,
-    pub(crate) acks: i16,
-    pub(crate) transactional_id: Option<&'a str>,
+pub struct Target<'a> {
+    /// The name of the topic.
+    pub topic: &'a str,
+    /// The index of the partition.
+    pub partition: i32,
+    /// -1: all in-sync replicas; 1: the leader; 0: no response.
+    pub acks: i16,
+    /// Only for a batch in a transaction.
+    pub transactional_id: Option<&'a str>,
     /// Newest version of Produce.
-    pub(crate) version: i16,
+    pub version: i16,
 }
 
 /// Sends a batch, again and again until the deadline. It must be idempotent, or it may be written several times.
-pub(crate) async fn send(
-    cluster: &mut Cluster,
-    target: Target<'_>,
-    batch: &Bytes,
-    deadline: Instant,
-) -> Fate {
+pub async fn send(cluster: &mut Cluster, target: Target<'_>, batch: &Bytes, deadline: Instant) -> Fate {
     let mut may_be_written = false;
     loop {
         let error = match attempt(cluster, target, batch).await {
@@ -134,7 +133,7 @@ fn request(target: Target<'_>, batch: &Bytes) -> ProduceRequest {
 }
 
 /// A new producer id and its epoch, for a producer without transactions.
-pub(crate) async fn producer_id(cluster: &mut Cluster, deadline: Instant) -> Result<(i64, i16), ClientError> {
+pub async fn producer_id(cluster: &mut Cluster, deadline: Instant) -> Result<(i64, i16), ClientError> {
     let request = InitProducerIdRequest {
         // Not what is the default, which is an empty text.
         transactional_id: None,

@@ -12,8 +12,8 @@ use ottla_wire::messages::{
 };
 use ottla_wire::text::Text;
 
-use super::ClientError;
-use super::cluster::{Cluster, RETRY_PAUSE};
+use crate::ClientError;
+use crate::cluster::{Cluster, RETRY_PAUSE};
 
 /// Newest versions that are asked.
 const FIND_COORDINATOR_VERSION: i16 = 3;
@@ -27,13 +27,15 @@ const TRANSACTION: i8 = 1;
 
 /// A transactional id in a list, and who coordinates it.
 #[derive(Debug)]
-pub(crate) struct Listed {
-    pub(crate) coordinator: i32,
-    pub(crate) state: list_transactions_response::TransactionState,
+pub struct Listed {
+    /// The node ID of the coordinator.
+    pub coordinator: i32,
+    /// What the coordinator reported.
+    pub state: list_transactions_response::TransactionState,
 }
 
 /// All transactional ids of all coordinators. `state`: only those in this state.
-pub(crate) async fn list(
+pub async fn list(
     cluster: &mut Cluster,
     state: Option<&str>,
     pattern: Option<&str>,
@@ -74,7 +76,7 @@ pub(crate) async fn list(
 }
 
 /// Describes one transactional id, and returns its coordinator.
-pub(crate) async fn describe(
+pub async fn describe(
     cluster: &mut Cluster,
     transactional_id: &str,
 ) -> Result<(i32, describe_transactions_response::TransactionState), ClientError> {
@@ -118,7 +120,7 @@ async fn describe_once(
 }
 
 /// The producers that a partition's leader knows.
-pub(crate) async fn producers(
+pub async fn producers(
     cluster: &mut Cluster,
     topic: &str,
     partition: i32,
@@ -141,7 +143,7 @@ pub(crate) async fn producers(
 }
 
 /// Writes an abort marker for the open transaction of a producer, past its coordinator.
-pub(crate) async fn abort(
+pub async fn abort(
     cluster: &mut Cluster,
     topic: &str,
     partition: i32,

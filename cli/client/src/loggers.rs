@@ -10,8 +10,8 @@ use ottla_wire::messages::{
 };
 use ottla_wire::text::Text;
 
-use super::ClientError;
-use super::cluster::Cluster;
+use crate::ClientError;
+use crate::cluster::Cluster;
 
 /// Newest versions that are asked.
 const DESCRIBE_VERSION: i16 = 4;
@@ -23,7 +23,7 @@ const SET: i8 = 0;
 const DELETE: i8 = 1;
 
 /// Every logger of a broker and its level; with names only those.
-pub(crate) async fn levels(
+pub async fn levels(
     cluster: &mut Cluster,
     broker: i32,
     names: &[String],
@@ -46,7 +46,7 @@ pub(crate) async fn levels(
 }
 
 /// Gives loggers levels; `None`: what the process began with.
-pub(crate) async fn change(
+pub async fn change(
     cluster: &mut Cluster,
     broker: i32,
     levels: &[(String, Option<String>)],

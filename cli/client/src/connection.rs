@@ -15,7 +15,7 @@ use ottla_wire::text::Text;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-use super::ClientError;
+use crate::ClientError;
 
 /// What this client calls itself.
 const CLIENT_ID: &str = "ottla";
@@ -28,7 +28,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A connection that knows which versions its broker speaks.
 #[derive(Debug)]
-pub(crate) struct Connection {
+pub struct Connection {
     stream: Box<dyn PeerStream>,
     address: String,
     versions: HashMap<i16, (i16, i16)>,
@@ -42,7 +42,7 @@ pub(crate) struct Connection {
 
 impl Connection {
     /// Connects, makes itself known and asks for versions. `limit` is for each answer.
-    pub(crate) async fn open(
+    pub async fn open(
         address: &str,
         security: &ClientSecurity,
         limit: Duration,
@@ -76,7 +76,7 @@ impl Connection {
     }
 
     /// Whether another connection has to take its place.
-    pub(crate) fn is_over(&self) -> bool {
+    pub fn is_over(&self) -> bool {
         self.over.is_some_and(|over| over <= Instant::now())
     }
 
@@ -109,12 +109,12 @@ impl Connection {
     }
 
     /// The finalized level of a feature; 0: none.
-    pub(crate) fn feature(&self, name: &str) -> i16 {
+    pub fn feature(&self, name: &str) -> i16 {
         self.features.get(name).copied().unwrap_or(0)
     }
 
     /// The newest version that both sides know, and no newer than `newest`.
-    pub(crate) fn version(&self, key: ApiKey, newest: i16) -> Result<i16, ClientError> {
+    pub fn version(&self, key: ApiKey, newest: i16) -> Result<i16, ClientError> {
         let unknown = || ClientError::Version { address: self.address.clone(), what: key.name() };
         let (first, last) = *self.versions.get(&key.code()).ok_or_else(unknown)?;
         let version = last.min(newest).min(*key.versions().end());
@@ -122,7 +122,7 @@ impl Connection {
     }
 
     /// Asks in the newest common version up to `newest`. What the broker holds on to needs a `limit` that is longer.
-    pub(crate) async fn ask_within<R: Request>(
+    pub async fn ask_within<R: Request>(
         &mut self,
         request: &R,
         newest: i16,
@@ -134,7 +134,7 @@ impl Connection {
     }
 
     /// Sends a request that has no answer: Produce with acks=0.
-    pub(crate) async fn send<R: Request>(&mut self, request: &R, newest: i16) -> Result<(), ClientError> {
+    pub async fn send<R: Request>(&mut self, request: &R, newest: i16) -> Result<(), ClientError> {
         let version = self.version(R::KEY, newest)?;
         let limit = self.timeout;
         match timeout(limit, self.write(R::KEY, version, request)).await {

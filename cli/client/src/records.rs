@@ -15,38 +15,50 @@ const RECORD_OVERHEAD_BYTES: usize = 24;
 
 /// A record to be written.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct NewRecord {
+pub struct NewRecord {
     /// `None`: the partitioner chooses.
-    pub(crate) partition: Option<i32>,
+    pub partition: Option<i32>,
     /// `None`: the time of sending.
-    pub(crate) timestamp_ms: Option<i64>,
-    pub(crate) key: Option<Bytes>,
-    pub(crate) value: Option<Bytes>,
-    pub(crate) headers: Vec<(Bytes, Option<Bytes>)>,
+    pub timestamp_ms: Option<i64>,
+    /// `None` is a null key, which differs from an empty one.
+    pub key: Option<Bytes>,
+    /// `None` is a tombstone.
+    pub value: Option<Bytes>,
+    /// Names and values, in order. A name can repeat.
+    pub headers: Vec<(Bytes, Option<Bytes>)>,
 }
 
 /// Which parts of a record a schema will encode. They stay JSON, so a string keeps its quotes.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Typed {
-    pub(crate) key: bool,
-    pub(crate) value: bool,
+pub struct Typed {
+    /// Whether the key has a schema.
+    pub key: bool,
+    /// Whether the value has a schema.
+    pub value: bool,
 }
 
 /// A record that was read.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Consumed {
-    pub(crate) topic: std::sync::Arc<str>,
-    pub(crate) partition: i32,
-    pub(crate) offset: i64,
-    pub(crate) timestamp_ms: i64,
-    pub(crate) key: Option<Bytes>,
-    pub(crate) value: Option<Bytes>,
-    pub(crate) headers: Vec<(Bytes, Option<Bytes>)>,
+pub struct Consumed {
+    /// All records of a topic share its name.
+    pub topic: std::sync::Arc<str>,
+    /// The index of the partition.
+    pub partition: i32,
+    /// Its position in the partition.
+    pub offset: i64,
+    /// Milliseconds since 1970.
+    pub timestamp_ms: i64,
+    /// `None` is a null key, which differs from an empty one.
+    pub key: Option<Bytes>,
+    /// `None` is a tombstone.
+    pub value: Option<Bytes>,
+    /// Names and values, in order. A name can repeat.
+    pub headers: Vec<(Bytes, Option<Bytes>)>,
 }
 
 impl NewRecord {
     /// About what it takes in a batch.
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         let length = |field: Option<&Bytes>| field.map_or(0, Bytes::len);
         let headers: usize =
             self.headers.iter().map(|(key, value)| key.len() + length(value.as_ref()) + 4).sum();
@@ -55,7 +67,7 @@ impl NewRecord {
 
     /// Reads `{"key", "value", "headers", "partition", "timestamp_ms"}`; all may be absent, and what `consume` adds to them
     /// (`topic`, `offset`) is passed over, so that what one cluster gave another can take.
-    pub(crate) fn from_json(line: &str, typed: Typed) -> Result<Self, String> {
+    pub fn from_json(line: &str, typed: Typed) -> Result<Self, String> {
         let not_json = |error| format!("not valid JSON: {error}");
         let line: &RawValue = ottla_json::from_str(line).map_err(not_json)?;
         let fields: BTreeMap<String, &RawValue> =
@@ -97,7 +109,7 @@ impl NewRecord {
 
 /// One line of `consume --json`.
 #[derive(Serialize)]
-pub(crate) struct Line<'a> {
+pub struct Line<'a> {
     topic: &'a str,
     partition: i32,
     offset: i64,
@@ -116,7 +128,7 @@ enum Content {
 
 impl Consumed {
     /// `key` and `value`: as a schema has decoded them.
-    pub(crate) fn to_json(&self, key: Option<Box<RawValue>>, value: Option<Box<RawValue>>) -> Line<'_> {
+    pub fn to_json(&self, key: Option<Box<RawValue>>, value: Option<Box<RawValue>>) -> Line<'_> {
         let content = |decoded: Option<_>, bytes| {
             decoded.map_or_else(|| Content::Plain(shown(bytes)), Content::Decoded)
         };

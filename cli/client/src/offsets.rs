@@ -7,22 +7,22 @@ use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{ListOffsetsRequest, list_offsets_request};
 use ottla_wire::text::Text;
 
-use super::ClientError;
-use super::cluster::{Cluster, RETRY_PAUSE};
+use crate::ClientError;
+use crate::cluster::{Cluster, RETRY_PAUSE};
 
 /// Newest version that is asked.
 const LIST_OFFSETS_VERSION: i16 = 7;
 /// Kafka's name of the end.
-pub(crate) const LATEST: i64 = -1;
+pub const LATEST: i64 = -1;
 /// Kafka's name of the beginning.
-pub(crate) const EARLIEST: i64 = -2;
+pub const EARLIEST: i64 = -2;
 
 /// A topic's partition.
-pub(crate) type TopicPartition = (std::sync::Arc<str>, i32);
+pub type TopicPartition = (std::sync::Arc<str>, i32);
 
 /// Offsets for timestamps, of many partitions; [`LATEST`] and [`EARLIEST`] are timestamps too. A time behind the last record
 /// gives -1.
-pub(crate) async fn list(
+pub async fn list(
     cluster: &mut Cluster,
     wanted: &BTreeMap<TopicPartition, i64>,
     read_committed: bool,
@@ -49,7 +49,7 @@ pub(crate) async fn list(
 }
 
 /// As [`list`], but asks once: what came within this one round of answers, which may be nothing.
-pub(crate) async fn list_once(
+pub async fn list_once(
     cluster: &mut Cluster,
     wanted: &BTreeMap<TopicPartition, i64>,
     read_committed: bool,
