@@ -30,9 +30,8 @@ use crate::quorum::{Keeper, Places, QuorumChanges, Registrar, Succession, stand_
 use crate::service::controller::ControllerService;
 use crate::service::raft::RaftService;
 use crate::snapshots::{SnapshotLimits, write_in_time};
-use crate::state_machine::{StateMachine, snapshot_file};
+use crate::state_machine::{Raft, StateMachine, snapshot_file};
 use crate::store::{SledStore, StoreError};
-use crate::types::Raft;
 use crate::{identity, metrics};
 
 /// Name of the directory of the Raft log inside the metadata directory.

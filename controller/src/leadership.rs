@@ -6,7 +6,7 @@ use std::sync::Arc;
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
 
-use crate::types::Raft;
+use crate::state_machine::Raft;
 
 /// The leader of the metadata quorum.
 #[derive(Debug, Clone, PartialEq, Eq)]

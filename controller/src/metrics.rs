@@ -15,7 +15,7 @@ use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
 use crate::leader::Decided;
-use crate::types::Raft;
+use crate::state_machine::Raft;
 
 /// Upper bounds of sync times, in seconds.
 const SYNC_SECONDS: [f64; 10] = [0.000_1, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.05, 0.1, 0.5, 1.0];

@@ -8,8 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::state_machine::StateMachine;
-use crate::types::Raft;
+use crate::state_machine::{Raft, StateMachine};
 
 /// How often it is looked at.
 const INTERVAL: Duration = Duration::from_secs(1);

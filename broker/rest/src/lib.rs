@@ -17,6 +17,7 @@ mod client;
 mod consumer;
 mod error;
 mod format;
+mod grace;
 mod http;
 mod json;
 mod limits;

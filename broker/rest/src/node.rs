@@ -14,7 +14,7 @@ use crate::limits::{
     CLIENTS_KEPT, MEMORY_BYTES_MIN, RELAYS_MAX, RELAYS_PER_CLIENT_MAX, REQUESTS_MAX, REQUESTS_PER_CLIENT_MAX,
 };
 use crate::metrics::Metrics;
-use crate::producer::Producer;
+use crate::producer::sequences::Producer;
 use crate::throttle::Throttle;
 
 pub(crate) struct Node {

@@ -18,8 +18,9 @@ use tokio_util::task::TaskTracker;
 use crate::client::{Client, Held};
 use crate::consumer::Instances;
 use crate::error::{Code, RestError, Result};
+use crate::grace::{interrupted, with_grace};
 use crate::http::{self, Call, JSON_TYPE, V2_TYPE};
-use crate::limits::{NAME_BYTES_MAX, STOP_GRACE};
+use crate::limits::NAME_BYTES_MAX;
 use crate::node::Node;
 use crate::{v2, v3};
 
@@ -100,23 +101,6 @@ async fn until_stopped(service: Arc<Service>, head: Parts, body: Body) -> Result
         return Err(RestError::stopping());
     }
     with_grace(&service.stop, dispatch(&service, head, body)).await?
-}
-
-/// Lets work go on for a moment after the node begins to stop, so that most writes get their answers.
-pub(crate) async fn with_grace<T>(stop: &CancellationToken, work: impl Future<Output = T>) -> Result<T> {
-    let over = async {
-        stop.cancelled().await;
-        tokio::time::sleep(STOP_GRACE).await;
-    };
-    tokio::select! {
-        result = Box::pin(work) => Ok(result),
-        () = over => Err(interrupted()),
-    }
-}
-
-fn interrupted() -> RestError {
-    Code::NO_BROKER
-        .because("the outcome is unknown: the node stopped working on the request; use another node")
 }
 
 async fn dispatch(service: &Service, head: Parts, body: Body) -> Result<Response> {

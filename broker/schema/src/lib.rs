@@ -11,12 +11,16 @@ mod comparison;
 mod document;
 mod error;
 pub mod framing;
+mod import;
 mod json;
+mod policy;
 mod protobuf;
 mod schema;
 mod schema_type;
 
 pub use budget::Budget;
 pub use error::SchemaError;
-pub use schema::{Import, Policy, Schema};
+pub use import::Import;
+pub use policy::Policy;
+pub use schema::Schema;
 pub use schema_type::SchemaType;

@@ -1,7 +1,5 @@
 //! A parsed schema of any type.
 
-use std::sync::Arc;
-
 use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
 
@@ -9,31 +7,12 @@ use crate::avro::AvroSchema;
 use crate::budget::BYTES_PER_STEP;
 use crate::json::JsonSchema;
 use crate::protobuf::ProtobufSchema;
-use crate::{Budget, SchemaError, SchemaType};
+use crate::{Budget, Import, Policy, SchemaError, SchemaType};
 
 /// Bytes that a parser reads for one step of a budget.
 const PARSED_BYTES_PER_STEP: usize = 4;
 /// The memory that an ordinary schema takes for each byte of its text.
 const MEMORY_BYTES_PER_TEXT_BYTE: usize = 20;
-
-/// The text of a schema that another one refers to.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Import {
-    /// What the referrer calls it: a full name (Avro), a URL (JSON Schema) or a path (Protobuf).
-    pub name: String,
-    /// The schema.
-    pub text: Arc<str>,
-}
-
-/// How JSON schemas are compared. The other types have one set of rules.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Policy {
-    /// An open object may have held anything under a name that its schema does not mention.
-    #[default]
-    Strict,
-    /// Writers are trusted to write only what their schema mentions, and readers to skip the rest.
-    Lenient,
-}
 
 /// A parsed schema with everything that it refers to.
 #[derive(Debug)]

@@ -15,7 +15,7 @@ use ring::hmac;
 use ring::rand::{SecureRandom, SystemRandom};
 
 use super::principal::Principal;
-use super::sasl::scram::{ITERATIONS_MIN, ScramMechanism};
+use super::sasl::scram::{ITERATIONS_MIN, ScramCredential, ScramMechanism};
 
 /// Bytes of the salt of a token's credential.
 const SALT_BYTES: usize = 24;
@@ -25,25 +25,6 @@ const BASE_36: &[u8] = b"0123456789abcdefghijklmnopqrstuvwxyz";
 const KAFKA_SALT_DIGITS_MAX: usize = 26;
 /// Real users of a mechanism that invented ones are like.
 const MODELS_MAX: usize = 32;
-
-/// What a server keeps of a SCRAM password.
-#[derive(Clone, PartialEq, Eq)]
-pub struct ScramCredential {
-    /// Told to the client.
-    pub salt: Bytes,
-    /// Told to the client.
-    pub iterations: u32,
-    /// Hash of the client's key: checks a proof.
-    pub stored_key: Bytes,
-    /// Proves the server's knowledge.
-    pub server_key: Bytes,
-}
-
-impl fmt::Debug for ScramCredential {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ScramCredential").field("iterations", &self.iterations).finish_non_exhaustive()
-    }
-}
 
 /// A delegation token, as authentication needs it.
 pub struct TokenCredential {

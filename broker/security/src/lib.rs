@@ -62,7 +62,7 @@ pub mod visitor;
 
 pub use check::{check_certificates, check_listener};
 pub use cluster_secret::{ClusterSecret, NodeLogin};
-pub use credentials::{CredentialSnapshot, Credentials, ScramCredential, TokenCredential};
+pub use credentials::{CredentialSnapshot, Credentials, TokenCredential};
 pub use doors::Doors;
 pub use entrance::Entrance;
 pub use grpc::{GrpcCaller, GrpcSecurity};
@@ -74,6 +74,7 @@ pub use node::NodeSecurity;
 pub use peer::PeerSecurity;
 pub use principal::Principal;
 pub use protocol::SecurityProtocol;
+pub use sasl::scram::ScramCredential;
 pub use tls::own_certificates;
 pub use tokens::TokenSecret;
 pub use unread::Unread;

@@ -7,9 +7,9 @@ use ottla_metadata::credentials;
 use ottla_metadata::image::MetadataImage;
 use parking_lot::Mutex;
 
-use super::credentials::{CredentialSnapshot, Credentials, Decoys, ScramCredential, TokenCredential};
+use super::credentials::{CredentialSnapshot, Credentials, Decoys, TokenCredential};
 use super::principal::Principal;
-use super::sasl::scram::ScramMechanism;
+use super::sasl::scram::{ScramCredential, ScramMechanism};
 use super::tokens::TokenSecret;
 
 /// Publishes what images say of credentials.

@@ -36,6 +36,7 @@ pub mod leases;
 pub mod placement;
 pub mod properties;
 pub mod quotas;
+mod record;
 pub mod refused;
 mod returning;
 pub mod snapshot;

@@ -23,7 +23,8 @@ use tokio::sync::oneshot;
 use super::announce::{Decided, announce};
 use super::remembered::Remembered;
 use super::{Ask, Chore, LeaderOptions};
-use crate::types::{Batch as EntryBatch, Raft};
+use crate::state_machine::Raft;
+use crate::types::Batch as EntryBatch;
 
 /// Records of one entry, after which the next command waits for the next entry.
 const RECORDS_MAX: usize = 10_000;

@@ -30,8 +30,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::identity::Identity;
 use crate::leadership::{Leader, Leadership};
-use crate::state_machine::StateMachine;
-use crate::types::Raft;
+use crate::state_machine::{Raft, StateMachine};
 pub(crate) use announce::Decided;
 use batch::{Batch, InFlight, Outcome};
 #[cfg(test)]

@@ -26,8 +26,9 @@ use tonic::{Request, Status};
 use super::{QuorumChanges, Role};
 use crate::identity::{Identity, IdentityError};
 use crate::network::{CALL_TIMEOUT, Network};
+use crate::state_machine::Raft;
 use crate::store::SledStore;
-use crate::types::{Node, Raft, RaftId};
+use crate::types::{Node, RaftId};
 
 const RETRY_MIN: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(1);

@@ -33,7 +33,8 @@ use tokio::time::Instant;
 
 use crate::leadership::Leadership;
 use crate::network::Network;
-use crate::types::{Membership, Node, Raft, RaftId, TypeConfig};
+use crate::state_machine::Raft;
+use crate::types::{Membership, Node, RaftId, TypeConfig};
 
 /// How often the progress of a change is looked at.
 const LOOK: Duration = Duration::from_millis(20);

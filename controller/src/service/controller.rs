@@ -20,8 +20,8 @@ use crate::identity::Identity;
 use crate::leader::{Ask, Doors, Life, not_controller};
 use crate::leadership::{Leader, Leadership};
 use crate::quorum::{QuorumChanges, Refusal};
-use crate::state_machine::{Next, StateMachine, snapshot_file};
-use crate::types::{Raft, RaftId};
+use crate::state_machine::{Next, Raft, StateMachine, snapshot_file};
+use crate::types::RaftId;
 
 /// Updates that wait for a slow follower; it is not sent more until it takes some. Very few, because each can have several megabytes,
 /// and each follower has its own copy. The connection's window holds many small ones.

@@ -21,8 +21,9 @@ use crate::identity::Identity;
 use crate::leadership::Leadership;
 use crate::network::{SNAPSHOT_BYTES_MAX, SnapshotHead};
 use crate::quorum::{QuorumChanges, Role};
+use crate::state_machine::Raft;
 use crate::store::SledStore;
-use crate::types::{Raft, RaftId, Snapshot};
+use crate::types::{RaftId, Snapshot};
 
 /// How long a new member may take to get the log.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);

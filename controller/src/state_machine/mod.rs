@@ -36,6 +36,9 @@ pub(crate) use history::Next;
 use history::{Held, History};
 use snapshot_file::SnapshotFile;
 
+/// The handle of Raft, which runs this state machine.
+pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
+
 /// A snapshot that there was no room for is written again after so long.
 const WRITE_RETRY_PAUSE: Duration = Duration::from_secs(2);
 

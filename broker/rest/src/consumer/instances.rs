@@ -17,9 +17,9 @@ use super::member::{Member, follow_pattern};
 use super::{Instance, Settings};
 use crate::client::Client;
 use crate::error::{Code, RestError, Result};
+use crate::grace::with_grace;
 use crate::limits::CONSUMERS_PER_USER_DIVISOR;
 use crate::node::{Place, Places};
-use crate::routes::with_grace;
 
 /// The principal, the group and the name.
 type Key = [String; 3];

@@ -4,6 +4,7 @@
 //! leader moves or a connection breaks, and the log still has the batch once. `queue.rs` decides what each response means.
 
 mod queue;
+pub(crate) mod sequences;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -27,6 +28,7 @@ use ottla_wire::records::BatchOptions;
 use tokio::time::{Instant, sleep};
 
 use self::queue::Queue;
+use self::sequences::Producer;
 use crate::client::{Client, no_topic, partition_of, retry};
 use crate::error::{Code, RestError, Result, check};
 use crate::limits::{IDLE_PRODUCERS_MAX, PATIENCE, RETRY_PAUSE, SEQUENCES_MAX};
@@ -76,13 +78,6 @@ pub struct Produced {
 
 /// Where a record is and its timestamp in milliseconds, or why it was not acknowledged.
 pub(crate) type Outcome = Result<(Produced, i64)>;
-
-/// A producer ID, and its next sequence number in each partition.
-pub(crate) struct Producer {
-    id: i64,
-    epoch: i16,
-    sequences: HashMap<(TopicId, i32), i32>,
-}
 
 /// Writes one record to a topic that exists, with the rights and quotas of `identity`.
 ///

@@ -19,12 +19,13 @@ use super::documents::Documents;
 use super::record::{Described, Document, Side};
 use crate::client::{Client, Held};
 use crate::error::{Code, RestError, Result};
+use crate::grace::with_grace;
 use crate::http::{self, BODY_COPIES, Call};
 use crate::json;
 use crate::limits::{BATCH_BYTES_MAX, PATIENCE, STREAM_IDLE_MAX, STREAM_RECORDS_MAX, TURN_MAX};
 use crate::node::Place;
 use crate::producer::{self, NewRecord};
-use crate::routes::{Service, with_grace};
+use crate::routes::Service;
 use crate::throttle::Quota;
 
 #[derive(Serialize)]

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::built_in;
 use super::limits::ElementCount;
 use super::linker::link;
 use super::symbols::Symbols;
 use super::syntax::{File, ImportKind};
-use super::{built_in, descriptor, text};
 use crate::error::excerpt;
 use crate::{Budget, Import, SchemaError};
 
@@ -17,9 +17,11 @@ pub(super) struct Imported {
     pub missing: BTreeSet<String>,
 }
 
+/// `read` parses the source of one imported file.
 pub(super) fn load(
     main: &File,
     references: &[Import],
+    read: fn(&str, &mut ElementCount, &mut Budget) -> Result<File, SchemaError>,
     count: &mut ElementCount,
     budget: &mut Budget,
 ) -> Result<Imported, SchemaError> {
@@ -35,11 +37,7 @@ pub(super) fn load(
             missing.insert(path);
             continue;
         };
-        let file = match descriptor::from_base64(source) {
-            Some(bytes) => descriptor::read(&bytes, None, count, budget),
-            None => text::parse(source, count),
-        };
-        let file = file.map_err(|error| in_import(&path, error))?;
+        let file = read(source, count, budget).map_err(|error| in_import(&path, error))?;
         wanted.extend(paths(&file).map(String::from));
         files.insert(path, file);
     }

@@ -50,6 +50,7 @@ pub(crate) struct ProtobufSchema {
 }
 
 impl ProtobufSchema {
+    #[cfg(test)]
     fn parse(source: &str, imports: &[Import]) -> Result<Self, SchemaError> {
         Self::parse_within(source, imports, &mut Budget::default())
     }
@@ -82,7 +83,8 @@ impl ProtobufSchema {
     ) -> Result<Self, SchemaError> {
         ElementCount::paid(budget, |count, budget| {
             let file = read(count, budget)?;
-            let Imported { mut symbols, missing } = imports::load(&file, imports, count, budget)?;
+            let Imported { mut symbols, missing } =
+                imports::load(&file, imports, read_import, count, budget)?;
             let Linked { package, flaw } = linker::link(&file, false, &mut symbols, count)?;
             Ok(Self { file, symbols, package, missing_imports: missing, flaw })
         })
@@ -102,7 +104,9 @@ impl ProtobufSchema {
 
     pub(crate) fn formatted(&self, format: &str) -> Option<String> {
         match format {
-            "serialized" => Some(descriptor::to_base64(self)),
+            "serialized" => {
+                Some(descriptor::to_base64(&self.file, &self.symbols, self.package, &self.missing_imports))
+            }
             "ignore_extensions" => Some(text::print(&without_extensions::of(canonical_form::of(self)))),
             _ => None,
         }
@@ -154,5 +158,12 @@ impl ProtobufSchema {
         });
         let absent = || SchemaError::Mismatch(format!("the schema has no message at index path {indexes:?}"));
         found.map(|(_, id)| id).ok_or_else(absent)
+    }
+}
+
+fn read_import(source: &str, count: &mut ElementCount, budget: &mut Budget) -> Result<File, SchemaError> {
+    match descriptor::from_base64(source) {
+        Some(bytes) => descriptor::read(&bytes, None, count, budget),
+        None => text::parse(source, count),
     }
 }

@@ -3,6 +3,7 @@
 //! The server stores no password, only a salt, an iteration count, and two keys that were derived from the password. A delegation
 //! token also works as a password: its id is the user and its HMAC the password (KIP-48). The client then sends `tokenauth=true`.
 
+use std::fmt;
 use std::num::NonZeroU32;
 
 use base64::Engine;
@@ -12,7 +13,6 @@ use ring::{digest, hmac, pbkdf2};
 use subtle::ConstantTimeEq;
 
 use super::{AuthenticationError, Mechanism};
-use crate::credentials::ScramCredential;
 
 /// Kafka's least count of iterations.
 pub const ITERATIONS_MIN: u32 = 4096;
@@ -102,6 +102,25 @@ impl From<ScramMechanism> for Mechanism {
             ScramMechanism::Sha256 => Self::ScramSha256,
             ScramMechanism::Sha512 => Self::ScramSha512,
         }
+    }
+}
+
+/// What a server keeps of a SCRAM password.
+#[derive(Clone, PartialEq, Eq)]
+pub struct ScramCredential {
+    /// Told to the client.
+    pub salt: Bytes,
+    /// Told to the client.
+    pub iterations: u32,
+    /// Hash of the client's key: checks a proof.
+    pub stored_key: Bytes,
+    /// Proves the server's knowledge.
+    pub server_key: Bytes,
+}
+
+impl fmt::Debug for ScramCredential {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ScramCredential").field("iterations", &self.iterations).finish_non_exhaustive()
     }
 }
 

@@ -21,9 +21,9 @@ use ottla_wire::text::Text;
 use ring::rand::{SecureRandom, SystemRandom};
 
 use super::oauthbearer;
-use super::scram::{ClientFirst, ScramMechanism, ServerExchange};
+use super::scram::{ClientFirst, ScramCredential, ScramMechanism, ServerExchange};
 use super::{AuthenticationError, Identity, Mechanism, SaslSettings};
-use crate::credentials::{Credentials, ScramCredential};
+use crate::credentials::Credentials;
 use crate::principal::Principal;
 
 /// Random bytes of a server's nonce.

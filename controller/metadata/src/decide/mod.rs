@@ -41,10 +41,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_proto::controller as proto;
 use ottla_proto::metadata::MetadataRecord;
-use ottla_proto::metadata::metadata_record::Record;
 use ottla_wire::error_code::ErrorCode;
 
 use crate::image::MetadataImage;
+use crate::record::record;
 
 pub use acls::{ACLS_MAX, acl_filter, supported_operations};
 pub use alter_configs::{SETTINGS_BYTES_MAX, begin_properties};
@@ -107,10 +107,6 @@ impl Refusal {
             leader_endpoint: String::new(),
         }
     }
-}
-
-pub(crate) fn record(record: Record) -> MetadataRecord {
-    MetadataRecord { record: Some(record) }
 }
 
 /// What occurs more than once in a list. A request that names something twice changes nothing of it.

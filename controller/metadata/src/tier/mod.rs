@@ -21,9 +21,9 @@ pub(crate) use self::catalog::is_being_deleted;
 pub use self::catalog::{
     Restoration, catalog, read_only_topic, recovered_topic, restoration, restored_quotas, restored_settings,
 };
-use crate::decide::record;
 use crate::image::{LeaderEpoch, MetadataImage, TopicId, TopicImage};
 use crate::internal_topics::{SCHEMAS, is_internal};
+use crate::record::record;
 
 /// The setting of a topic that turns tiered storage on.
 pub(crate) const ENABLE: &str = "remote.storage.enable";

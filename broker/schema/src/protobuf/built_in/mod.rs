@@ -2,9 +2,6 @@
 
 use std::sync::LazyLock;
 
-use super::ProtobufSchema;
-use super::symbols::Symbols;
-
 /// Each holds several files, and a line `// file: PATH` before each of them.
 const BUNDLES: [&str; 3] = [
     include_str!("google_protobuf.protos"),
@@ -21,19 +18,10 @@ pub(super) fn text(path: &str) -> Option<&'static str> {
     FILES.iter().find(|(known, _)| known.trim_end() == path).map(|(_, text)| *text)
 }
 
-/// The options that need no import: the standard ones and Confluent's.
-pub(super) fn options() -> &'static Symbols {
-    static OPTIONS: LazyLock<Symbols> = LazyLock::new(|| {
-        ProtobufSchema::parse("import \"confluent/meta.proto\";", &[])
-            .expect("the built-in files are valid")
-            .symbols
-    });
-    &OPTIONS
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::protobuf::ProtobufSchema;
 
     #[test]
     fn every_built_in_file_is_valid() {

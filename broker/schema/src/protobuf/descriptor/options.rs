@@ -1,15 +1,26 @@
 //! Options between their text and their bytes. One that is declared nowhere has only one of these forms.
 
+use std::sync::LazyLock;
+
 use indexmap::IndexMap;
 
-use crate::protobuf::built_in;
 use crate::protobuf::limits::ElementCount;
 use crate::protobuf::scalar::Scalar;
 use crate::protobuf::symbols::{Member, ROOT, Symbol, SymbolId, Symbols, ValueType};
 use crate::protobuf::syntax::{Key, Literal, Setting};
 use crate::protobuf::values::gather;
 use crate::protobuf::wire::{Raw, Writer};
+use crate::protobuf::{imports, text};
 use crate::{Budget, SchemaError};
+
+/// The options that need no import: the standard ones and Confluent's.
+static BUILT_IN: LazyLock<Symbols> = LazyLock::new(|| {
+    let imported = ElementCount::paid(&mut Budget::default(), |count, budget| {
+        let file = text::parse("import \"confluent/meta.proto\";", count)?;
+        imports::load(&file, &[], |source, count, _| text::parse(source, count), count, budget)
+    });
+    imported.expect("the built-in files are valid").symbols
+});
 
 /// The options in `parts`, which together are a message called `holder`: first the standard ones, then
 /// Confluent's, then those that `custom` declares.
@@ -21,7 +32,7 @@ pub(super) fn read(
     budget: &mut Budget,
 ) -> Result<Vec<Setting>, SchemaError> {
     let mut entries = IndexMap::new();
-    for (symbols, is_built_in) in [(Some(built_in::options()), true), (custom, false)] {
+    for (symbols, is_built_in) in [(Some(&*BUILT_IN), true), (custom, false)] {
         let Some(symbols) = symbols else { continue };
         let Some(holder) = symbols.descend(ROOT, holder).map(|id| &symbols[id]) else { continue };
         let mut found: Vec<_> = gather(holder, parts, budget)?.into_values().collect();
@@ -98,10 +109,8 @@ impl LiteralReader<'_> {
 
 /// The bytes of a message called `holder` with all of `options` that are declared and fit their types.
 pub(super) fn write(options: &[Setting], holder: &str, custom: &Symbols, scope: SymbolId) -> Vec<u8> {
-    let writers = [
-        LiteralWriter { symbols: custom, scope },
-        LiteralWriter { symbols: built_in::options(), scope: ROOT },
-    ];
+    let writers =
+        [LiteralWriter { symbols: custom, scope }, LiteralWriter { symbols: &BUILT_IN, scope: ROOT }];
     let written = options.iter().filter_map(|option| {
         writers.iter().find_map(|writer| {
             let (holder, mut out) =

@@ -5,11 +5,11 @@ use std::convert::Infallible;
 
 use super::options;
 use super::tags::{self, OptionsTag};
-use crate::protobuf::ProtobufSchema;
 use crate::protobuf::scalar::{Scalar, parse_integer};
 use crate::protobuf::symbols::{SymbolId, Symbols, ValueType};
 use crate::protobuf::syntax::{
-    Claim, Claims, Enum, Field, ImportKind, Label, Literal, Message, Service, Setting, Shape, standard_option,
+    Claim, Claims, Enum, Field, File, ImportKind, Label, Literal, Message, Service, Setting, Shape,
+    standard_option,
 };
 use crate::protobuf::text::escapes::escape_bytes;
 use crate::protobuf::wire::Writer;
@@ -17,14 +17,19 @@ use crate::protobuf::wire::Writer;
 /// A registered file has no name of its own. Clients expect this one, and replace it for imports.
 const FILE_NAME: &str = "default";
 
-pub(super) fn write(schema: &ProtobufSchema) -> Vec<u8> {
-    let (file, mut out) = (&schema.file, named(FILE_NAME));
-    let scope = Scope { symbols: &schema.symbols, id: schema.package, is_proto3: file.is_proto3() };
+pub(super) fn write(
+    file: &File,
+    symbols: &Symbols,
+    package: SymbolId,
+    missing_imports: &BTreeSet<String>,
+) -> Vec<u8> {
+    let mut out = named(FILE_NAME);
+    let scope = Scope { symbols, id: package, is_proto3: file.is_proto3() };
     if !file.package.is_empty() {
         out.bytes(tags::FILE_PACKAGE, &file.package);
     }
     // A runtime refuses a file with an import that it cannot load or that is listed twice.
-    let mut left_out: BTreeSet<_> = schema.missing_imports.iter().collect();
+    let mut left_out: BTreeSet<_> = missing_imports.iter().collect();
     for (index, (kind, path)) in (0..).zip(file.imports.iter().filter(|(_, path)| left_out.insert(path))) {
         out.bytes(tags::FILE_DEPENDENCY, path);
         match kind {
