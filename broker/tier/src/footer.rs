@@ -4,7 +4,7 @@
 //! | bytes | contents |
 //! |---|---|
 //! | 8 | `OTTLTIER` |
-//! | 2, 2 | version (1) and flags (0) |
+//! | 2, 2 | version (1) and flags (0; 1 for the list of the parts of a note) |
 //! | 4, 4 | length and CRC-32C of the footer |
 //! | 8 | length of the whole object |
 //! | 4 | CRC-32C of the 28 bytes before |
@@ -20,7 +20,7 @@ use crate::name::ObjectName;
 /// The size of the trailer.
 pub const TRAILER_BYTES: usize = 32;
 const MAGIC: &[u8; 8] = b"OTTLTIER";
-const VERSION: u16 = 1;
+pub(crate) const VERSION: u16 = 1;
 /// The largest message that [`seal`] accepts.
 pub const FOOTER_BYTES_MAX: usize = 64 << 20;
 
@@ -84,7 +84,7 @@ pub struct Footer {
 
 /// Reads the trailer at the end of some bytes: how many bytes footer and trailer have together.
 pub fn tail_bytes(end_of_object: &[u8]) -> Result<usize, FormatError> {
-    Ok(Trailer::read(end_of_object)?.footer_bytes + TRAILER_BYTES)
+    Ok(Trailer::read(end_of_object, 0)?.footer_bytes + TRAILER_BYTES)
 }
 
 struct Trailer {
@@ -94,7 +94,7 @@ struct Trailer {
 }
 
 impl Trailer {
-    fn read(end_of_object: &[u8]) -> Result<Self, FormatError> {
+    fn read(end_of_object: &[u8], expected_flags: u16) -> Result<Self, FormatError> {
         let trailer =
             end_of_object.last_chunk::<TRAILER_BYTES>().filter(|trailer| trailer.starts_with(MAGIC));
         let trailer = trailer.ok_or_else(|| damaged("the object does not end with a trailer"))?;
@@ -104,7 +104,7 @@ impl Trailer {
         }
         let mut fields = &fields[MAGIC.len()..];
         let (version, flags) = (fields.get_u16_le(), fields.get_u16_le());
-        if (version, flags) != (VERSION, 0) {
+        if (version, flags) != (VERSION, expected_flags) {
             return Err(FormatError::Newer(version, flags));
         }
         let footer_bytes = fields.get_u32_le() as usize;
@@ -124,14 +124,22 @@ pub fn seal(message: &impl Message, leading_bytes: u64) -> Result<Bytes, FormatE
 }
 
 /// Like [`seal`], for a message that is encoded already.
-pub fn seal_encoded(mut tail: Vec<u8>, leading_bytes: u64) -> Result<Bytes, FormatError> {
+pub fn seal_encoded(tail: Vec<u8>, leading_bytes: u64) -> Result<Bytes, FormatError> {
+    seal_with_flags(tail, leading_bytes, 0)
+}
+
+pub(crate) fn seal_with_flags(
+    mut tail: Vec<u8>,
+    leading_bytes: u64,
+    flags: u16,
+) -> Result<Bytes, FormatError> {
     // Otherwise the trailer would double the capacity.
     tail.reserve_exact(TRAILER_BYTES);
     let (footer_bytes, footer_crc) = (tail.len(), checksum(&tail));
     let length = u32::try_from(footer_bytes).ok().filter(|_| footer_bytes <= FOOTER_BYTES_MAX);
     tail.put_slice(MAGIC);
     tail.put_u16_le(VERSION);
-    tail.put_u16_le(0);
+    tail.put_u16_le(flags);
     tail.put_u32_le(length.ok_or(FormatError::TooLarge)?);
     tail.put_u32_le(footer_crc);
     tail.put_u64_le(leading_bytes + (footer_bytes + TRAILER_BYTES) as u64);
@@ -141,13 +149,20 @@ pub fn seal_encoded(mut tail: Vec<u8>, leading_bytes: u64) -> Result<Bytes, Form
 
 /// Reads what [`seal`] has made: the message, and the number of bytes before it.
 pub fn unseal<T: Message + Default>(tail: &[u8]) -> Result<(T, u64), FormatError> {
-    let trailer = Trailer::read(tail)?;
+    let mut message = T::default();
+    unseal_into(&mut message, tail, 0).map(|leading_bytes| (message, leading_bytes))
+}
+
+/// Like [`unseal`], but adds to what the message has already.
+pub(crate) fn unseal_into(message: &mut impl Message, tail: &[u8], flags: u16) -> Result<u64, FormatError> {
+    let trailer = Trailer::read(tail, flags)?;
     let bytes = &tail[..tail.len() - TRAILER_BYTES];
     let leading_bytes = trailer.object_bytes.checked_sub(tail.len() as u64);
     let is_sound = bytes.len() == trailer.footer_bytes && checksum(bytes) == trailer.footer_crc;
     let leading_bytes =
         leading_bytes.filter(|_| is_sound).ok_or_else(|| damaged("wrong checksum of the footer"))?;
-    Ok((T::decode(bytes).map_err(|error| FormatError::Damaged(error.to_string()))?, leading_bytes))
+    message.merge(bytes).map_err(|error| FormatError::Damaged(error.to_string()))?;
+    Ok(leading_bytes)
 }
 
 impl Footer {

@@ -11,6 +11,7 @@
 //! | `plan` | what to upload next, and how far retention moves the start of the log |
 //! | `slicing`, `shared` | when the records of open segments are uploaded, and the objects that partitions share for them |
 //! | `recovery` | what the store alone says about a partition |
+//! | [`note_parts`] | how a large note is split into parts |
 //! | `lineage` | which objects an unclean election has discarded |
 //! | `lru` | which entries a cache keeps |
 //! | [`exchange`] | what followers ask their leaders |
@@ -25,6 +26,7 @@ mod index;
 mod lineage;
 mod lru;
 mod name;
+pub mod note_parts;
 mod plan;
 mod recovery;
 mod shared;

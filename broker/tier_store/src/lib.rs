@@ -11,6 +11,7 @@
 //! | `shared` | the objects that the partitions of a topic share |
 //! | `owner` | lets only one cluster change the store |
 //! | `notes` | what a cluster notes about itself, for a recovery |
+//! | `note_parts` | writes and reads a note in parts |
 //! | `cache` | downloads what readers have asked for, and keeps it |
 //! | `courtesy` | lets other threads go first while a download copies bytes |
 //! | `read` | finds records by offset and by time, without waiting |
@@ -21,6 +22,7 @@
 mod cache;
 mod clients;
 mod courtesy;
+mod note_parts;
 mod notes;
 mod objects;
 mod options;
@@ -33,6 +35,7 @@ mod store;
 mod tests;
 mod upload;
 
+pub use note_parts::{NoteReader, NoteWriter};
 pub use notes::{Note, Origin};
 pub use objects::StoreError;
 pub use options::{Location, OptionsError, Provider, TierOptions};

@@ -1,16 +1,17 @@
 //! What a cluster notes about itself in the store: `cluster/<owner generation>/<note>`. Unlike records, a note is replaced as a whole.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::fmt;
 
 use bytes::Bytes;
 use futures_util::{TryStreamExt, future};
 use object_store::ObjectStoreExt;
 use object_store::path::Path;
-use ottla_proto::tier::{Catalog, Group, GroupOffsets, ReplicaNotes, SchemaRecords};
+use ottla_proto::tier::{Catalog, ReplicaNotes};
+use ottla_tier::Notes;
 use ottla_tier::exchange::Message;
-use ottla_tier::{FormatError, Notes, unseal};
 
+use crate::note_parts::NoteReader;
 use crate::objects::StoreError;
 use crate::store::{Operation, TierStore};
 
@@ -19,11 +20,11 @@ use crate::store::{Operation, TierStore};
 pub enum Note {
     /// The [`Catalog`], by the first broker.
     Catalog,
-    /// The [`SchemaRecords`], by the leader of `_schemas`.
+    /// The `SchemaRecords`, by the leader of `_schemas`.
     Schemas,
     /// The [`ReplicaNotes`] of a broker, by itself.
     Replicas(i32),
-    /// The [`GroupOffsets`] in a partition of `__consumer_offsets`, by its leader.
+    /// The `GroupOffsets` in a partition of `__consumer_offsets`, by its leader.
     Groups(i32),
 }
 
@@ -38,7 +39,7 @@ impl fmt::Display for Note {
     }
 }
 
-fn path_of(generation: u32, name: impl fmt::Display) -> Path {
+pub(crate) fn path_of(generation: u32, name: impl fmt::Display) -> Path {
     Path::from(format!("cluster/{generation:010}/{name}"))
 }
 
@@ -50,7 +51,14 @@ pub struct Origin {
     /// Its metadata, with the topics of earlier clusters that nobody has recovered yet.
     pub catalog: Catalog,
     /// For each generation, the ids of the topics that its notes are about.
-    topic_ids: Vec<(u32, HashSet<Bytes>)>,
+    pub(crate) topic_ids: Vec<(u32, HashSet<Bytes>)>,
+}
+
+impl Origin {
+    /// The generation whose notes are about a topic.
+    pub fn generation_of(&self, topic_id: &[u8]) -> Option<u32> {
+        self.topic_ids.iter().find(|(_, ids)| ids.contains(topic_id)).map(|(generation, _)| *generation)
+    }
 }
 
 impl TierStore {
@@ -61,15 +69,15 @@ impl TierStore {
             .await
     }
 
-    /// A note, and when it was written in milliseconds since 1970.
-    async fn read_note<T: Message + Default>(&self, path: &Path) -> Result<Option<(T, i64)>, StoreError> {
-        let (bytes, written_ms) = match self.get_whole(path).await {
-            Err(StoreError::Missing(_)) => return Ok(None),
-            read => read?,
-        };
-        let (note, _) =
-            unseal(&bytes).map_err(|error| FormatError::Damaged(format!("cannot read {path}: {error}")))?;
-        Ok(Some((note, written_ms)))
+    /// The notes of one kind.
+    pub(crate) async fn list_notes(&self, folder: Path) -> Result<Vec<Path>, StoreError> {
+        let is_note = |path: &Path| path.filename().is_some_and(|name| name.parse::<i32>().is_ok());
+        let found = self
+            .client
+            .list(Some(&folder))
+            .map_ok(|object| object.location)
+            .try_filter(|path| future::ready(is_note(path)));
+        self.request(Operation::List, async { Ok(found.try_collect().await?) }).await
     }
 
     /// Gives all notes of one kind to `take`. Returns when the newest was written.
@@ -78,17 +86,9 @@ impl TierStore {
         folder: Path,
         mut take: impl FnMut(T),
     ) -> Result<Option<i64>, StoreError> {
-        let is_note = |path: &Path| path.filename().is_some_and(|name| name.parse::<i32>().is_ok());
-        let found = self
-            .client
-            .list(Some(&folder))
-            .map_ok(|object| object.location)
-            .try_filter(|path| future::ready(is_note(path)));
-        let paths: Vec<Path> =
-            self.request(Operation::List, async { Ok(found.try_collect().await?) }).await?;
         let mut newest_ms = None;
-        for path in paths {
-            if let Some((note, written_ms)) = self.read_note(&path).await? {
+        for path in self.list_notes(folder).await? {
+            if let Some((note, written_ms)) = NoteReader::new(self).whole(&path).await? {
                 take(note);
                 newest_ms = newest_ms.max(Some(written_ms));
             }
@@ -122,7 +122,10 @@ impl TierStore {
     }
 
     pub(crate) async fn catalog(&self, generation: u32) -> Result<Option<Catalog>, StoreError> {
-        Ok(self.read_note(&path_of(generation, Note::Catalog)).await?.map(|(catalog, _)| catalog))
+        Ok(NoteReader::new(self)
+            .whole(&path_of(generation, Note::Catalog))
+            .await?
+            .map(|(catalog, _)| catalog))
     }
 
     /// What brokers have noted about the partitions of an origin, and when the last one did.
@@ -144,27 +147,5 @@ impl TierStore {
         let take = |read: ReplicaNotes| read.replicas.into_iter().for_each(|note| notes.add(note));
         self.read_notes(path_of(generation, "replicas"), take).await?;
         Ok(notes)
-    }
-
-    /// The committed offsets for the topics of an origin.
-    pub async fn groups(&self, origin: &Origin) -> Result<Vec<Group>, StoreError> {
-        let mut groups = BTreeMap::<String, Vec<_>>::new();
-        for (generation, ids) in &origin.topic_ids {
-            let topics = origin.catalog.topics.iter().filter(|topic| ids.contains(&topic.topic_id));
-            let names: HashSet<&str> = topics.map(|topic| topic.name.as_str()).collect();
-            let take = |read: GroupOffsets| {
-                for Group { name, offsets } in read.groups {
-                    let wanted = offsets.into_iter().filter(|offset| names.contains(offset.topic.as_str()));
-                    groups.entry(name).or_default().extend(wanted);
-                }
-            };
-            self.read_notes(path_of(*generation, "groups"), take).await?;
-        }
-        Ok(groups.into_iter().map(|(name, offsets)| Group { name, offsets }).collect())
-    }
-
-    /// The schemas of a generation.
-    pub async fn schemas(&self, generation: u32) -> Result<SchemaRecords, StoreError> {
-        Ok(self.read_note(&path_of(generation, Note::Schemas)).await?.unwrap_or_default().0)
     }
 }

@@ -13,8 +13,8 @@ use ottla_wire::messages::{
     OffsetDeleteRequest, OffsetFetchRequest, Request, ShareGroupDescribeRequest, StreamsGroupDescribeRequest,
     alter_share_group_offsets_request, consumer_group_describe_response, delete_share_group_offsets_request,
     describe_configs_request, describe_groups_response, describe_share_group_offsets_request,
-    list_groups_response, offset_commit_request, offset_delete_request, share_group_describe_response,
-    streams_group_describe_response,
+    list_groups_response, offset_commit_request, offset_delete_request, offset_fetch_request,
+    share_group_describe_response, streams_group_describe_response,
 };
 use ottla_wire::persisted::{ConsumerProtocolAssignment, decode_consumer_protocol};
 use ottla_wire::text::Text;
@@ -307,6 +307,31 @@ impl<'a> Coordinator<'a> {
                 Err(error) if is_other_kind(&error) => Ok(committed),
                 outcome => outcome,
             };
+        }
+        Ok(committed)
+    }
+
+    /// Those of some partitions for which the group has committed an offset. Name the partitions of a topic in a row.
+    pub async fn committed_among(
+        &mut self,
+        partitions: &[TopicPartition],
+    ) -> Result<BTreeSet<TopicPartition>, ClientError> {
+        let topics =
+            partitions.chunk_by(|one, other| one.0 == other.0).map(|of_topic| offset_fetch_request::Topic {
+                name: Text::from(&*of_topic[0].0),
+                partition_indexes: of_topic.iter().map(|(_, index)| *index).collect(),
+            });
+        let request = OffsetFetchRequest {
+            group_id: self.group.clone(),
+            topics: Some(topics.collect()),
+            ..Default::default()
+        };
+        let (answer, _) = self.ask(&request, OFFSET_FETCH_VERSION, |answer| answer.error_code).await?;
+        let mut committed = BTreeSet::new();
+        for topic in answer.topics {
+            let name: Arc<str> = Arc::from(&*topic.name);
+            let known = topic.partitions.into_iter().filter(|one| one.committed_offset >= 0);
+            committed.extend(known.map(|one| (Arc::clone(&name), one.partition_index)));
         }
         Ok(committed)
     }

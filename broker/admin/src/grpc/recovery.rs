@@ -3,7 +3,7 @@
 //! The order matters. The store is claimed first, so that a cluster that still runs deletes nothing more. ACLs come before their topics.
 //! And this cluster writes its own notes only after the last step, so that a second loss in between finds the complete old ones.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -13,16 +13,16 @@ use ottla_metadata::internal_topics::{SCHEMAS, schemas_topic};
 use ottla_metadata::tier::{self, Restoration};
 use ottla_proto::admin::recover_tier_request::Step;
 use ottla_proto::admin::{
-    RecoverTierReply, RecoverTierRequest, RecoveredPartition, RecoveredTopic, UnreadableRecords,
+    GroupPart, RecoverTierReply, RecoverTierRequest, RecoveredPartition, RecoveredTopic, UnreadableRecords,
 };
 use ottla_proto::controller::{
     AlterConfigs, ConfigAlteration, CreateAcls, CreateTopics, RestoreTopics, RestoredTopic,
 };
 use ottla_proto::metadata::ConfigRecord;
-use ottla_proto::tier::{Catalog, CatalogTopic, Group, Recovered};
+use ottla_proto::tier::{Catalog, CatalogTopic, GroupOffsets, Recovered, SchemaRecords};
 use ottla_security::Principal;
 use ottla_tier::{Extent, Notes, TopicFolder};
-use ottla_tier_store::{Origin, StoreError, TierStore};
+use ottla_tier_store::{NoteReader, Origin, StoreError, TierStore};
 use ottla_wire::error_code::ErrorCode;
 use prost::Message;
 use tonic::{Code, Status};
@@ -36,10 +36,6 @@ const TOPICS_AT_ONCE: usize = 16;
 const ITEMS_MAX: usize = 1_000;
 /// Bytes of the records that one command writes, roughly. The controller refuses eight times as many.
 const COMMAND_BYTES_MAX: usize = 1 << 20;
-/// Bytes of the reply. The command line takes 256 MiB, and the rest is room for the warning about groups that do not fit.
-const REPLY_BYTES_MAX: usize = 255 << 20;
-/// Groups that this warning names.
-const NAMED_GROUPS_MAX: usize = 20;
 /// Ranges of missing records that the reply names for one partition.
 const MISSING_MAX: usize = 10;
 
@@ -50,7 +46,9 @@ fn cannot(message: &str, hint: &str) -> Status {
 fn of_store(error: StoreError) -> Status {
     let message = format!("cannot use tiered storage: {error}");
     let hint = match error {
-        StoreError::Format(_) => "restore an earlier version of that object, and run the command again",
+        StoreError::Format(_) | StoreError::Missing(_) => {
+            "restore an earlier version of that object, and run the command again"
+        }
         _ => "run the command again when the store works",
     };
     drop(error);
@@ -100,27 +98,15 @@ fn portions_of_topics(topics: Vec<RestoredTopic>) -> Vec<Vec<RestoredTopic>> {
     })
 }
 
-/// Adds the groups to the reply. If not all fit, it leaves out the largest, so that they cannot stop the recovery of all else.
-fn add_groups(reply: &mut RecoverTierReply, mut groups: Vec<Group>, bytes_max: usize) {
-    groups.sort_by_cached_key(Message::encoded_len);
-    let mut bytes = reply.encoded_len();
-    let fitting = groups.iter().take_while(|group| {
-        let length = Group::encoded_len(group);
-        bytes += 1 + prost::length_delimiter_len(length) + length;
-        bytes <= bytes_max
-    });
-    let fitting = fitting.count();
-    let left = groups.split_off(fitting);
-    reply.groups = groups;
-    if !left.is_empty() {
-        let names = left.iter().take(NAMED_GROUPS_MAX).map(|group| format!("\"{:.100}\"", group.name));
-        reply.warnings.push(format!(
-            "the offsets of {} of the groups do not fit into one response and are left out, among them {}: \
-             before their consumers start, run the command again with --topic for a few topics at a time",
-            left.len(),
-            names.collect::<Vec<_>>().join(", ")
-        ));
+/// The schemas or the offsets in one part of a note. All of them together could be larger than any reply.
+async fn read_part(store: &TierStore, request: &RecoverTierRequest) -> Result<RecoverTierReply, StoreError> {
+    let (notes, mut reply) = (NoteReader::new(store), RecoverTierReply::default());
+    if request.step() == Step::ReadSchemas {
+        reply.schemas = notes.part::<SchemaRecords>(&request.part).await?.records;
+    } else {
+        reply.groups = notes.part::<GroupOffsets>(&request.part).await?.groups;
     }
+    Ok(reply)
 }
 
 /// Whether a name fits a pattern in which `*` stands for any text.
@@ -139,6 +125,17 @@ struct Found<'a> {
     /// Partitions that start later than the last note says.
     shortened: usize,
     reply: RecoveredTopic,
+}
+
+impl Found<'_> {
+    fn into_reply(self, origin: &Origin) -> RecoveredTopic {
+        let topic_id = self.topic.topic_id.clone();
+        RecoveredTopic {
+            owner_generation: origin.generation_of(&topic_id).unwrap_or(0),
+            topic_id,
+            ..self.reply
+        }
+    }
 }
 
 async fn find<'a>(
@@ -232,33 +229,17 @@ fn doubts(found: &[Found<'_>], noted_ms: Option<i64>) -> Vec<String> {
     found.iter().filter(|found| found.shortened > 0).map(doubt).chain(discarded).collect()
 }
 
-/// Keeps the offsets for recovered partitions. None is beyond the end of its log, because new records will get those offsets.
-fn groups_of(mut groups: Vec<Group>, found: &[Found<'_>]) -> Vec<Group> {
-    let recovered = found.iter().filter(|found| found.reply.error.is_empty());
-    let topics: HashMap<&str, &Found<'_>> =
-        recovered.map(|found| (found.topic.name.as_str(), found)).collect();
-    for group in &mut groups {
-        group.offsets.retain_mut(|committed| {
-            let is_meant = |found: &&&Found<'_>| {
-                committed.topic_id.is_empty() || committed.topic_id == found.topic.topic_id
-            };
-            let found = topics.get(committed.topic.as_str()).filter(is_meant);
-            let extent =
-                found.and_then(|found| found.extents.get(usize::try_from(committed.partition).ok()?));
-            extent.inspect(|extent| committed.offset = committed.offset.min(extent.end_offset)).is_some()
-        });
-    }
-    groups.retain(|group| !group.offsets.is_empty());
-    groups
-}
-
 impl AdminService {
     pub(super) async fn recover(
         &self,
         by: &Principal,
         request: RecoverTierRequest,
     ) -> Result<RecoverTierReply, Status> {
-        let (store, origin) = self.origin(&request).await?;
+        let store = self.store_to_recover(&request)?;
+        if matches!(request.step(), Step::ReadSchemas | Step::ReadGroups) {
+            return read_part(&store, &request).await.map_err(of_store);
+        }
+        let origin = self.origin(&store).await?;
         let (generation, catalog) = (origin.generation, &origin.catalog);
         let image = self.image.current();
         let owner = store.owner().await.map_err(of_store)?.filter(|owner| owner.generation >= generation);
@@ -280,13 +261,13 @@ impl AdminService {
             return Ok(reply);
         }
         if !is_finished {
-            reply.schemas = store.schemas(generation).await.map_err(of_store)?.records;
+            reply.schema_parts = NoteReader::new(&store).schema_parts(&origin).await.map_err(of_store)?;
             let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
             (reply.acls, reply.quotas, reply.settings) =
                 (count(catalog.acls.len()), count(catalog.quotas.len()), count(catalog.settings.len()));
         }
         if !is_owner {
-            Self::check_new(&image, !reply.schemas.is_empty())?;
+            Self::check_new(&image, !reply.schema_parts.is_empty())?;
         }
         let is_wanted = |name: &str| {
             request.topics.is_empty() || request.topics.iter().any(|pattern| fits(pattern, name))
@@ -328,16 +309,17 @@ impl AdminService {
             }
             self.restore_topics(by, catalog, &mut found, &mut reply.warnings).await?;
         }
-        let groups = groups_of(store.groups(&origin).await.map_err(of_store)?, &found);
+        let parts = NoteReader::new(&store).group_parts(&origin).await.map_err(of_store)?.into_iter();
+        reply.group_parts =
+            parts.map(|(owner_generation, name)| GroupPart { name, owner_generation }).collect();
         reply.noted_ms = noted_ms.unwrap_or(0);
         reply.other_topics = catalog.other_topics.iter().filter(|name| is_wanted(name)).cloned().collect();
-        reply.topics = found.into_iter().map(|found| found.reply).collect();
-        add_groups(&mut reply, groups, REPLY_BYTES_MAX);
+        reply.topics = found.into_iter().map(|found| found.into_reply(&origin)).collect();
         Ok(reply)
     }
 
-    /// This broker's store, and the cluster that has left it.
-    async fn origin(&self, request: &RecoverTierRequest) -> Result<(Arc<TierStore>, Origin), Status> {
+    /// This broker's store, if it suits the request.
+    fn store_to_recover(&self, request: &RecoverTierRequest) -> Result<Arc<TierStore>, Status> {
         let store = self.replicas.get().and_then(|replicas| replicas.shared().options.tier.clone()).ok_or_else(|| {
             let hint = "set remote.log.storage.system.enable=true and the lost cluster's ottla.tier.url on all nodes, and ask a broker";
             cannot(&format!("node {} is no running broker with tiered storage", self.node_id), hint)
@@ -349,12 +331,18 @@ impl AdminService {
                 "set ottla.tier.url on all brokers to the store of the lost cluster",
             ));
         }
-        if store.is_read_only() && request.step() != Step::Look {
+        if store.is_read_only() && matches!(request.step(), Step::Restore | Step::Finish) {
             return Err(cannot(
                 "this cluster only reads the store (ottla.tier.read.only)",
                 "recover into a new, empty cluster",
             ));
         }
+        Ok(store)
+    }
+
+    /// The cluster that has left the store.
+    async fn origin(&self, store: &TierStore) -> Result<Origin, Status> {
+        let url = store.url();
         let origin = store.origin(self.image.current().cluster_id()).await.map_err(of_store)?;
         let nothing = || {
             cannot(
@@ -362,8 +350,7 @@ impl AdminService {
                 "check that ottla.tier.url is the lost cluster's",
             )
         };
-        let origin = origin.ok_or_else(nothing)?;
-        Ok((store, origin))
+        origin.ok_or_else(nothing)
     }
 
     /// A cluster that has owned the store before would lose its own records in it. And two registries would give out the same ids.
@@ -416,7 +403,7 @@ impl AdminService {
                 }),
             );
         }
-        if !reply.schemas.is_empty() {
+        if !reply.schema_parts.is_empty() {
             let brokers = i32::try_from(self.image.current().brokers().count()).unwrap_or(i32::MAX);
             self.submit_unmetered(
                 by,
@@ -520,18 +507,6 @@ mod tests {
             |code| all_refused(vec!["g".to_owned()], status(Code::InvalidArgument, code, "why", "")).ok();
         assert_eq!(refused(ErrorCode::PolicyViolation), Some(vec![("g".to_owned(), "why".to_owned())]));
         assert_eq!(refused(ErrorCode::RequestTimedOut), None);
-    }
-
-    #[test]
-    fn the_largest_groups_are_left_out_of_a_full_reply_with_a_warning() {
-        let group = |name: &str, offsets| Group {
-            name: name.to_owned(),
-            offsets: vec![ottla_proto::tier::CommittedOffset::default(); offsets],
-        };
-        let mut reply = RecoverTierReply::default();
-        add_groups(&mut reply, vec![group("large", 495), group("small", 10)], 1_010);
-        assert_eq!(reply.groups, [group("small", 10)]);
-        assert!(reply.warnings.concat().contains("\"large\""));
     }
 
     #[test]

@@ -127,6 +127,11 @@ impl DurableState {
         self.groups.iter()
     }
 
+    /// The same from an id on.
+    pub fn groups_from(&self, first: Text) -> impl Iterator<Item = (&Text, &DurableGroup)> {
+        self.groups.range(first..)
+    }
+
     /// What is committed for a partition, also in open transactions.
     pub fn offsets_of(
         &self,

@@ -1,24 +1,47 @@
 //! Encodes committed offsets for their note in tiered storage.
 //!
-//! As a message, they would need several times the memory of their bytes. So only one offset at a time becomes a message.
+//! It does so one part at a time, and the groups go on in between. So each offset is at least as new as the first part.
+
+use std::ops::Bound;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_coordinator::group::GroupCoordinator;
-use ottla_partitions::tier::FormatError;
-use ottla_proto::tier::{CommittedOffset, Group};
+use ottla_coordinator::group::{GroupCoordinator, TopicPartition};
+use ottla_partitions::tier::Parts;
+use ottla_proto::tier::{CommittedOffset, Group, GroupOffsets};
+use ottla_wire::text::Text;
 use prost::Message;
-use prost::encoding::{WireType, encode_key, encode_varint, key_len};
 
-/// The number of the field `groups` in `GroupOffsets`.
-const GROUPS_FIELD: u32 = 1;
+use crate::shard::Shard;
 
-/// The bytes of a `GroupOffsets` with all committed offsets, sorted by group. It counts first, so too many offsets take no memory.
-pub(super) fn encode(machine: &GroupCoordinator, bytes_max: usize) -> Result<Vec<u8>, FormatError> {
-    let (mut groups, mut total_bytes) = (Vec::new(), 0);
-    for (name, durable) in machine.durable().groups().filter(|(_, durable)| !durable.offsets.is_empty()) {
-        // In Protobuf, the bytes of these parts in a row are the bytes of the whole group.
-        let parts = move || {
-            let offsets = durable.offsets.iter().map(|(key, committed)| CommittedOffset {
+/// The group and the partition with which a part begins.
+type Start = (Text, Bound<TopicPartition>);
+
+/// All committed offsets as parts of a `GroupOffsets`, sorted by group. A group can go on in the next part.
+pub(super) fn parts(shard: Arc<Shard<GroupCoordinator>>, part_bytes: usize) -> Parts {
+    let mut next = Some((Text::new(), Bound::Unbounded));
+    Box::new(std::iter::from_fn(move || {
+        let start = next.take()?;
+        let Ok((part, rest)) = shard.query(|machine| Ok(encode(machine, &start, part_bytes))) else {
+            return Some(None);
+        };
+        next = rest;
+        Some(Some(part))
+    }))
+}
+
+/// One part, and where the next one begins.
+fn encode(machine: &GroupCoordinator, start: &Start, part_bytes: usize) -> (Vec<u8>, Option<Start>) {
+    let mut part = Vec::new();
+    for (name, durable) in machine.durable().groups_from(start.0.clone()) {
+        let first = if *name == start.0 { start.1.as_ref() } else { Bound::Unbounded };
+        let (mut offsets, mut bytes, mut rest) = (Vec::new(), part.len(), None);
+        for (key, committed) in durable.offsets.range((first, Bound::Unbounded)) {
+            if bytes >= part_bytes {
+                rest = Some((name.clone(), Bound::Included(key.clone())));
+                break;
+            }
+            let offset = CommittedOffset {
                 topic: key.topic.to_string(),
                 topic_id: Some(committed.topic_id)
                     .filter(|id| !id.is_nil())
@@ -27,27 +50,19 @@ pub(super) fn encode(machine: &GroupCoordinator, bytes_max: usize) -> Result<Vec
                 partition: key.partition,
                 offset: committed.offset,
                 metadata: committed.metadata.to_string(),
-            });
-            std::iter::once(Group { name: name.to_string(), offsets: Vec::new() })
-                .chain(offsets.map(|offset| Group { name: String::new(), offsets: vec![offset] }))
-        };
-        let group_bytes = parts()
-            .try_fold(0, |bytes, part| Some(bytes + part.encoded_len()).filter(|bytes| *bytes <= bytes_max))
-            .ok_or(FormatError::TooLarge)?;
-        total_bytes += key_len(GROUPS_FIELD) + prost::length_delimiter_len(group_bytes) + group_bytes;
-        if total_bytes > bytes_max {
-            return Err(FormatError::TooLarge);
+            };
+            // With its tag and its length.
+            bytes += 1 + prost::length_delimiter_len(offset.encoded_len()) + offset.encoded_len();
+            offsets.push(offset);
         }
-        groups.push((&**name, group_bytes, parts));
-    }
-    groups.sort_unstable_by_key(|(name, ..)| *name);
-    let mut encoded = Vec::with_capacity(total_bytes);
-    for (_, group_bytes, parts) in groups {
-        encode_key(GROUPS_FIELD, WireType::LengthDelimited, &mut encoded);
-        encode_varint(group_bytes as u64, &mut encoded);
-        for part in parts() {
-            part.encode(&mut encoded).map_err(|_| FormatError::TooLarge)?;
+        if !offsets.is_empty() {
+            part.extend(
+                GroupOffsets { groups: vec![Group { name: name.to_string(), offsets }] }.encode_to_vec(),
+            );
+        }
+        if rest.is_some() {
+            return (part, rest);
         }
     }
-    Ok(encoded)
+    (part, None)
 }

@@ -29,7 +29,7 @@ use ottla_coordinator::Question;
 use ottla_coordinator::consumer_group::{ConsumerHeartbeat, TopicsView};
 use ottla_coordinator::group::{Command, GroupConfig, GroupCoordinator, Reply};
 use ottla_metadata::image::{MetadataDelta, MetadataImage};
-use ottla_partitions::tier::{FOOTER_BYTES_MAX, FormatError};
+use ottla_partitions::tier::{PART_BYTES, Parts};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 use parking_lot::Mutex;
@@ -231,10 +231,9 @@ impl GroupService {
         self.shards.of(group_id)?.query(read)
     }
 
-    /// All committed offsets in a partition of the offsets topic, as the bytes of a `GroupOffsets`. `None`: this broker does not serve
-    /// it now.
-    pub fn offsets_in(&self, partition: i32) -> Option<Result<Vec<u8>, FormatError>> {
-        self.shards.at(partition)?.query(|machine| Ok(backup::encode(machine, FOOTER_BYTES_MAX))).ok()
+    /// All committed offsets in a partition of the offsets topic, as parts of a `GroupOffsets`. `None`: this broker does not serve it now.
+    pub fn offsets_in(&self, partition: i32) -> Option<Parts> {
+        Some(backup::parts(self.shards.at(partition)?, PART_BYTES))
     }
 
     /// Reads from every machine of this broker; one that cannot answer now is an error.

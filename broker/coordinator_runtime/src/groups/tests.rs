@@ -90,8 +90,18 @@ impl Node {
         offset: i64,
         transaction: Option<Transaction>,
     ) -> ErrorCode {
+        self.commit_partition(caller, group_id, (0, offset), transaction).await
+    }
+
+    async fn commit_partition(
+        &self,
+        caller: &Caller,
+        group_id: &str,
+        (partition, offset): (i32, i64),
+        transaction: Option<Transaction>,
+    ) -> ErrorCode {
         let one = OffsetToCommit {
-            partition: 0,
+            partition,
             offset,
             leader_epoch: -1,
             metadata: None,
@@ -353,7 +363,7 @@ async fn a_user_who_has_used_up_its_memory_for_offsets_keeps_nobody_else_out() {
 }
 
 #[tokio::test]
-async fn offsets_for_tiered_storage_are_counted_exactly_and_encoded_as_one_message() {
+async fn offsets_for_tiered_storage_are_encoded_in_parts_that_can_end_inside_a_group() {
     use ottla_proto::tier::{CommittedOffset, Group, GroupOffsets};
     use prost::Message;
 
@@ -365,10 +375,19 @@ async fn offsets_for_tiered_storage_are_counted_exactly_and_encoded_as_one_messa
         let offsets = vec![CommittedOffset { topic: TOPIC.to_owned(), offset, ..Default::default() }];
         groups.insert(0, Group { name: name.to_owned(), offsets });
     }
-    let whole = GroupOffsets { groups }.encode_to_vec();
-    let encode = |bytes_max| node.shard.query(|machine| Ok(backup::encode(machine, bytes_max))).unwrap();
-    assert_eq!(encode(whole.len() - 1), Err(FormatError::TooLarge));
-    assert_eq!(encode(whole.len()), Ok(whole));
+    let parts = |part_bytes| backup::parts(Arc::clone(&node.shard), part_bytes);
+    let encoded = |groups: &[Group]| Some(GroupOffsets { groups: groups.to_vec() }.encode_to_vec());
+    assert_eq!(parts(1_000).collect::<Vec<_>>(), [encoded(&groups)]);
+
+    assert_eq!(node.commit_partition(&Caller::default(), "a", (1, 5), None).await, ErrorCode::None);
+    let second = CommittedOffset { topic: TOPIC.to_owned(), partition: 1, offset: 5, ..Default::default() };
+    groups.insert(1, Group { name: "a".to_owned(), offsets: vec![second] });
+    assert_eq!(parts(1).collect::<Vec<_>>(), groups.chunks(1).map(encoded).collect::<Vec<_>>());
+
+    let mut interrupted = parts(1);
+    interrupted.next();
+    node.shard.resign();
+    assert_eq!(interrupted.collect::<Vec<_>>(), [None], "the parts so far are not the whole note");
 }
 
 #[tokio::test]

@@ -45,7 +45,7 @@ pub use self::notes::ReadOffsets;
 pub use self::replica::TierView;
 use crate::manager::ReplicaManager;
 use crate::shared::PartitionId;
-pub use ottla_tier::{FOOTER_BYTES_MAX, FormatError};
+pub use ottla_tier::note_parts::{PART_BYTES, Parts};
 
 /// For notes and sweeps, if no topic has a shorter `ottla.tier.upload.interval.ms`.
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(3_600);

@@ -3,6 +3,7 @@
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -10,9 +11,11 @@ use bytes::Bytes;
 use ottla_link::log_limit::LogLimit;
 use ottla_metadata::internal_topics::{CONSUMER_OFFSETS, SCHEMAS};
 use ottla_proto::tier::{ReplicaNote, ReplicaNotes, SchemaRecord, SchemaRecords};
-use ottla_tier::{FormatError, History, seal, seal_encoded};
-use ottla_tier_store::{Note, StoreError, TierStore};
-use ottla_wire::records::{Batches, checksum};
+use ottla_tier::History;
+use ottla_tier::exchange::Message;
+use ottla_tier::note_parts::{PART_BYTES, Parts, split};
+use ottla_tier_store::{Note, NoteWriter, StoreError, TierStore};
+use ottla_wire::records::Batches;
 
 use super::{DEFAULT_INTERVAL, is_first_broker, on_disk, rounds, upload_interval};
 use crate::manager::ReplicaManager;
@@ -25,18 +28,15 @@ const REWRITE_INTERVAL: Duration = Duration::from_secs(86_400);
 /// Bytes of `_schemas` that are read at once, and that one batch can have after decompression.
 const SCHEMA_READ_BYTES: usize = 1 << 20;
 const SCHEMA_BATCH_BYTES_MAX: u64 = 32 << 20;
-/// A note cannot be larger, so reading more is useless.
-const SCHEMA_BYTES_MAX: usize = 64 << 20;
 
-/// The committed offsets in a partition of `__consumer_offsets`, as the bytes of a `GroupOffsets`. `None`: this broker cannot tell now. Blocks.
-pub type ReadOffsets = Arc<dyn Fn(i32) -> Option<Result<Vec<u8>, FormatError>> + Send + Sync>;
+/// The committed offsets in a partition of `__consumer_offsets`, as parts of a `GroupOffsets`. `None`: this broker does not serve it now.
+pub type ReadOffsets = Arc<dyn Fn(i32) -> Option<Parts> + Send + Sync>;
 
-/// What this broker has last written of a note.
+/// What this broker has written of a note.
 struct Written {
-    /// Length and checksum.
-    digest: (usize, u32),
-    at: Instant,
-    compared_at: Instant,
+    writer: NoteWriter,
+    since: Instant,
+    compared_at: Option<Instant>,
 }
 
 pub(super) async fn run(manager: &Arc<ReplicaManager>, store: &TierStore, offsets: &ReadOffsets) {
@@ -55,29 +55,24 @@ pub(super) async fn run(manager: &Arc<ReplicaManager>, store: &TierStore, offset
             leaders_at = Instant::now();
         }
         // Another broker may write it now.
-        written.retain(|note, _| own.contains(note));
+        written.retain(|note, last| own.contains(note) && last.since.elapsed() < REWRITE_INTERVAL);
         for note in own {
             let pause = if matches!(note, Note::Catalog | Note::Schemas) {
                 interval.min(METADATA_INTERVAL)
             } else {
                 interval
             };
-            if written.get(&note).is_some_and(|last| last.compared_at.elapsed() < pause) {
+            let now = Instant::now();
+            let new = || Written { writer: NoteWriter::new(note), since: now, compared_at: None };
+            let last = written.entry(note).or_insert_with(new);
+            if last.compared_at.is_some_and(|at| at.elapsed() < pause) {
                 continue;
             }
-            let (now, asked, offsets) = (Instant::now(), Arc::clone(manager), Arc::clone(offsets));
-            let Some(content) = on_disk(move || content(&asked, &offsets, note)).await.flatten() else {
+            let (asked, offsets) = (Arc::clone(manager), Arc::clone(offsets));
+            let Some(parts) = on_disk(move || content(&asked, &offsets, note)).await.flatten() else {
                 continue;
             };
-            let digest = content.as_ref().map_or((0, 0), |bytes| (bytes.len(), checksum(bytes)));
-            let same = written
-                .get_mut(&note)
-                .filter(|last| last.digest == digest && last.at.elapsed() < REWRITE_INTERVAL);
-            if let Some(last) = same {
-                last.compared_at = now;
-                continue;
-            }
-            match async { store.put_note(note, content?).await }.await {
+            match last.writer.write(store, parts).await {
                 // The store logs these. The next round tries again.
                 Err(StoreError::Store(_) | StoreError::NotOwner(_)) => break,
                 Err(error) => {
@@ -86,9 +81,10 @@ pub(super) async fn run(manager: &Arc<ReplicaManager>, store: &TierStore, offset
                         tracing::error!(%note, %error, left_out, "cannot write a note to tiered storage; a recovery would use an old one");
                     }
                 }
-                Ok(()) => {}
+                Ok(false) => continue,
+                Ok(true) => {}
             }
-            written.insert(note, Written { digest, at: now, compared_at: now });
+            last.compared_at = Some(now);
         }
     }
 }
@@ -121,20 +117,19 @@ fn interval(manager: &ReplicaManager) -> Duration {
 }
 
 /// `None`: it is not known at the moment.
-fn content(
-    manager: &ReplicaManager,
-    offsets: &ReadOffsets,
-    note: Note,
-) -> Option<Result<Bytes, FormatError>> {
-    Some(match note {
+fn content(manager: &ReplicaManager, offsets: &ReadOffsets, note: Note) -> Option<Parts> {
+    match note {
         Note::Catalog => {
             let own = manager.shared().options.broker_id;
-            seal(&ottla_metadata::tier::catalog(&manager.image(), &manager.properties, own), 0)
+            Some(split(
+                &ottla_metadata::tier::catalog(&manager.image(), &manager.properties, own),
+                PART_BYTES,
+            ))
         }
-        Note::Schemas => seal(&schemas(&*manager.by_name(SCHEMAS, 0)?)?, 0),
-        Note::Replicas(_) => seal(&replica_notes(manager), 0),
-        Note::Groups(partition) => offsets(partition)?.and_then(|encoded| seal_encoded(encoded, 0)),
-    })
+        Note::Schemas => schemas(manager.by_name(SCHEMAS, 0)?, PART_BYTES),
+        Note::Replicas(_) => Some(split(&replica_notes(manager), PART_BYTES)),
+        Note::Groups(partition) => offsets(partition),
+    }
 }
 
 /// Followers are noted too. So when leadership moves, some broker's note still has the partition.
@@ -156,37 +151,43 @@ fn digest_of_leaders(notes: &ReplicaNotes) -> u64 {
     hasher.finish()
 }
 
-fn schemas(partition: &Partition) -> Option<SchemaRecords> {
+/// The records that are committed now, so that a client who keeps writing cannot keep the note from ending.
+pub(super) fn schemas(partition: Arc<Partition>, part_bytes: usize) -> Option<Parts> {
     // This fails as long as an earlier leader may have committed more.
-    partition.list_offset(crate::OffsetQuery::Latest, Some(crate::Isolation::ReadUncommitted), -1).ok()?;
-    let (mut records, mut offset, mut bytes) = (Vec::new(), 0, 0);
-    while let Some(slice) =
-        partition.read_own(offset, SCHEMA_READ_BYTES, false).ok()?.filter(|_| bytes <= SCHEMA_BYTES_MAX)
-    {
+    let end = partition.list_offset(crate::OffsetQuery::Latest, Some(crate::Isolation::ReadUncommitted), -1);
+    let mut rest = Some(0..end.ok()?.offset);
+    Some(Box::new(std::iter::from_fn(move || {
+        let mut offsets = rest.take()?;
+        let part = schema_part(&partition, &mut offsets, part_bytes);
+        rest = Some(offsets).filter(|offsets| !offsets.is_empty());
+        Some(part)
+    })))
+}
+
+/// Encodes the first records of `offsets`, and takes them out of it.
+fn schema_part(partition: &Partition, offsets: &mut Range<i64>, part_bytes: usize) -> Option<Vec<u8>> {
+    let mut part = Vec::new();
+    while !offsets.is_empty() {
+        let Some(slice) = partition.read_own(offsets.start, SCHEMA_READ_BYTES, false).ok()? else { break };
         for batch in Batches::new(slice.to_bytes().ok()?) {
             let batch = batch.ok()?;
-            offset = batch.header.next_offset();
             // The registry skips what it cannot read, too.
             let read =
                 batch.records_limited(SCHEMA_BATCH_BYTES_MAX).ok().filter(|_| !batch.header.is_control());
             for record in read.into_iter().flat_map(|read| read.with_headers_max(0)).map_while(Result::ok) {
-                let Some(key) = record.key.filter(|_| bytes <= SCHEMA_BYTES_MAX) else { continue };
-                bytes += size_of::<SchemaRecord>() + key.len() + record.value.as_ref().map_or(0, Bytes::len);
-                records.push(SchemaRecord { key, value: record.value, timestamp_ms: record.timestamp });
+                let Some(key) = record.key.filter(|_| record.offset >= offsets.start) else { continue };
+                if part.len() >= part_bytes {
+                    offsets.start = record.offset;
+                    return Some(part);
+                }
+                let records = vec![SchemaRecord { key, value: record.value, timestamp_ms: record.timestamp }];
+                SchemaRecords { records }.encode(&mut part).ok()?;
             }
+            offsets.start = batch.header.next_offset();
         }
     }
-    if bytes > SCHEMA_BYTES_MAX {
-        static TOO_LARGE: LogLimit = LogLimit::of_troubles();
-        if let Some(left_out) = TOO_LARGE.line(&()) {
-            tracing::error!(
-                left_out,
-                "_schemas has more than 64 MiB, so tiered storage gets no new schemas; back them up with 'ottla apply --export'"
-            );
-        }
-        return None;
-    }
-    Some(SchemaRecords { records })
+    offsets.start = offsets.end;
+    Some(part)
 }
 
 impl Partition {

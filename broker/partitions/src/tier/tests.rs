@@ -643,3 +643,24 @@ async fn turning_tiered_storage_on_leaves_the_files_to_the_retention_check() {
     pair.replica(0).enforce_retention(Clock::steady_wall_ms());
     assert!(index.exists());
 }
+
+#[tokio::test]
+async fn schemas_are_noted_in_parts_that_can_end_inside_a_batch() {
+    use ottla_proto::tier::SchemaRecords;
+    use ottla_tier::exchange::Message;
+
+    let pair = Pair::new();
+    for keys in ["abc", "de"] {
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        for key in keys.bytes() {
+            builder.add(Clock::wall_ms(), Some(&[key]), Some(&[0; 40]), &[]).unwrap();
+        }
+        pair.replica(0).append_as_leader(builder.finish().unwrap(), 1, Clock::wall_ms()).unwrap();
+    }
+    let keys = |part: Option<Vec<u8>>| {
+        let records = SchemaRecords::decode(&part.unwrap()[..]).unwrap().records;
+        records.iter().map(|record| char::from(record.key[0])).collect::<String>()
+    };
+    let parts = notes::schemas(pair.replica(0), 60).unwrap();
+    assert_eq!(parts.map(keys).collect::<Vec<_>>(), ["ab", "cd", "e"]);
+}

@@ -1,6 +1,7 @@
 //! `ottla tier …`: what topics have in tiered storage.
 
 mod recover;
+mod recover_offsets;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

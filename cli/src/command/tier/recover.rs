@@ -1,22 +1,20 @@
 //! `ottla tier recover`: a broker restores the metadata, and this command then writes the schemas and the offsets of groups, as any client.
+//! It reads those from the broker one part at a time.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use ottla_client::cluster::Cluster;
-use ottla_client::groups::Coordinator;
-use ottla_client::offsets;
 use ottla_client::producer::{Producer, ProducerOptions};
 use ottla_client::records::NewRecord;
 use ottla_metadata::internal_topics::SCHEMAS;
 use ottla_proto::admin::recover_tier_request::Step;
 use ottla_proto::admin::{RecoverTierReply, RecoverTierRequest, RecoveredTopic};
-use ottla_proto::tier::{Group, SchemaRecord};
+use ottla_proto::tier::SchemaRecord;
 use ottla_wire::compression::Codec;
 use serde::Serialize;
 
+use super::recover_offsets::Offsets;
 use crate::admin::Admin;
 use crate::bootstrap::bootstrap;
 use crate::confirm::confirm;
@@ -45,6 +43,9 @@ pub(crate) struct Recover {
     /// Refuse unless the brokers use this store
     #[arg(long, value_name = "URL")]
     url: Option<String>,
+    /// Finish the recovery even if some schemas cannot be restored; they are lost then
+    #[arg(long)]
+    allow_missing_schemas: bool,
     /// Only show what would be recovered
     #[arg(long)]
     dry_run: bool,
@@ -85,18 +86,26 @@ struct Partition {
     end_offset: i64,
 }
 
+/// What this command has restored itself, or would restore.
+#[derive(Default)]
+struct Written {
+    groups: usize,
+    schema_records: usize,
+    failures: Vec<Failure>,
+}
+
 impl Recover {
     pub(super) async fn run(&self, session: &Session) -> anyhow::Result<()> {
         let mut admin = Admin::connect(session).await?.with_timeout(session.timeout.max(PATIENCE_MIN));
-        let mut step = async |step: Step| {
-            let (topics, url) = (self.topics.clone(), self.url.clone().unwrap_or_default());
-            admin.recover_tier(RecoverTierRequest { step: step.into(), topics, url }).await
-        };
+        let mut written = Written::default();
         if self.dry_run {
-            return self.show(session, step(Step::Look).await?, Vec::new());
+            let seen = admin.recover_tier(self.request(Step::Look)).await?;
+            written.add_schemas(&mut admin, &seen, None).await;
+            written.add_groups(&mut admin, &seen, None).await;
+            return self.show(session, seen, written);
         }
         if !self.yes {
-            let seen = step(Step::Look).await?;
+            let seen = admin.recover_tier(self.request(Step::Look)).await?;
             confirm(&format!(
                 "take over {} with {} from cluster {}, which then can no longer upload?",
                 seen.url,
@@ -105,32 +114,34 @@ impl Recover {
             ))?;
         }
         let bootstrap = bootstrap(session).await?;
-        let connect = || Cluster::new(bootstrap.clone(), session.timeout.max(CLIENT_PATIENCE_MIN));
-        let restored = step(Step::Restore).await?;
-        let unfinished = |error: Failure| {
-            error
-                .prefixed("the recovery is not finished: ")
-                .hint("remove the cause, and run the command again")
-        };
-        write_schemas(connect(), &restored.schemas).await.map_err(unfinished)?;
-        let (mut cluster, mut failures) = (connect(), Vec::new());
-        for group in &restored.groups {
-            if let Err(failure) = commit(&mut cluster, group).await {
-                failures.push(unfinished(failure));
-            }
+        let connect = || Some(Cluster::new(bootstrap.clone(), session.timeout.max(CLIENT_PATIENCE_MIN)));
+        let restored = admin.recover_tier(self.request(Step::Restore)).await?;
+        written.add_schemas(&mut admin, &restored, connect()).await;
+        // After the last step, another run still brings back offsets. But not schemas: the registry may have given out their ids again.
+        let may_finish = written.failures.is_empty() || self.allow_missing_schemas;
+        written.add_groups(&mut admin, &restored, connect()).await;
+        let unfinished =
+            "the recovery is not finished, so this cluster does not back up its metadata and offsets: ";
+        if !may_finish {
+            written.failures.push(Failure::new(format!("{unfinished}schemas are missing")).hint(
+                "remove the cause, and run the command again before clients register schemas. To give up the \
+                 missing ones, add --allow-missing-schemas",
+            ));
+        } else if let Err(failure) = admin.recover_tier(self.request(Step::Finish)).await {
+            written
+                .failures
+                .push(failure.prefixed(unfinished).hint("remove the cause, and run the command again"));
         }
-        if failures.is_empty() {
-            step(Step::Finish).await?;
-        }
-        self.show(session, restored, failures)
+        self.show(session, restored, written)
     }
 
-    fn show(
-        &self,
-        session: &Session,
-        reply: RecoverTierReply,
-        mut failures: Vec<Failure>,
-    ) -> anyhow::Result<()> {
+    fn request(&self, step: Step) -> RecoverTierRequest {
+        let (topics, url) = (self.topics.clone(), self.url.clone().unwrap_or_default());
+        RecoverTierRequest { step: step.into(), topics, url, part: String::new() }
+    }
+
+    fn show(&self, session: &Session, reply: RecoverTierReply, written: Written) -> anyhow::Result<()> {
+        let Written { groups, schema_records, mut failures } = written;
         failures.extend(reply.topics.iter().flat_map(faults));
         let topic = |topic: RecoveredTopic| Topic {
             name: topic.name,
@@ -152,11 +163,11 @@ impl Recover {
                 .filter(|_| reply.noted_ms > 0)
                 .map(|time| format!("{time:?}")),
             topics: reply.topics.into_iter().filter(|topic| topic.error.is_empty()).map(topic).collect(),
-            groups: reply.groups.len(),
+            groups,
             acls: reply.acls,
             quotas: reply.quotas,
             settings: reply.settings,
-            schema_records: reply.schemas.len(),
+            schema_records,
             lost_topics: reply.other_topics,
             warnings: reply.warnings,
         };
@@ -190,45 +201,83 @@ fn faults(topic: &RecoveredTopic) -> Vec<Failure> {
     faults
 }
 
-/// After an interruption, all records are written again. They replace each other in the same order, so the result is the same.
-async fn write_schemas(mut cluster: Cluster, records: &[SchemaRecord]) -> Result<(), Failure> {
-    if records.is_empty() {
-        return Ok(());
-    }
-    let wanted = BTreeMap::from([((Arc::from(SCHEMAS), 0), offsets::LATEST)]);
-    cluster.refresh_until(&[SCHEMAS.to_owned()], std::time::Instant::now() + cluster.timeout()).await?;
-    let ends = offsets::list(&mut cluster, &wanted, false).await?;
-    if ends.values().any(|end| usize::try_from(*end).is_ok_and(|end| end >= records.len())) {
-        return Ok(());
-    }
-    let mut producer =
-        Producer::new(cluster, SCHEMAS, ProducerOptions { acks: -1, codec: Codec::None }).await?;
-    for SchemaRecord { key, value, timestamp_ms } in records.iter().cloned() {
-        let record = NewRecord {
-            partition: Some(0),
-            timestamp_ms: Some(timestamp_ms),
-            key: Some(key),
-            value,
-            headers: Vec::new(),
-        };
-        producer.add(0, record).await?;
-    }
-    Ok(producer.flush().await?)
+async fn read_part(admin: &mut Admin, step: Step, part: &str) -> Result<RecoverTierReply, Failure> {
+    let request = RecoverTierRequest { step: step.into(), part: part.to_owned(), ..Default::default() };
+    admin.recover_tier(request).await
 }
 
-/// An offset that the group has committed in this cluster stays.
-async fn commit(cluster: &mut Cluster, group: &Group) -> Result<(), Failure> {
-    let mut coordinator = Coordinator::new(cluster, &group.name);
-    let known = coordinator.committed().await?;
-    let all = group
-        .offsets
-        .iter()
-        .map(|one| ((Arc::from(one.topic.as_str()), one.partition), (one.offset, one.metadata.as_str())));
-    let new: BTreeMap<_, _> = all.filter(|(partition, _)| !known.contains_key(partition)).collect();
-    if !new.is_empty() {
-        coordinator.commit_with_metadata(&new).await?;
+impl Written {
+    /// Without a cluster, this only counts.
+    async fn add_schemas(&mut self, admin: &mut Admin, reply: &RecoverTierReply, cluster: Option<Cluster>) {
+        if let Err(failure) = self.write_schemas(admin, &reply.schema_parts, cluster).await {
+            let what =
+                format!("cannot restore the schemas after the first {} records: ", self.schema_records);
+            self.failures.push(failure.prefixed(&what));
+        }
     }
-    Ok(())
+
+    /// After an interruption, all records are written again. They replace each other in the same order, so the result is the same.
+    async fn write_schemas(
+        &mut self,
+        admin: &mut Admin,
+        parts: &[String],
+        cluster: Option<Cluster>,
+    ) -> Result<(), Failure> {
+        let mut producer = None;
+        if let Some(mut cluster) = cluster.filter(|_| !parts.is_empty()) {
+            cluster.refresh_until(&[SCHEMAS.to_owned()], Instant::now() + cluster.timeout()).await?;
+            let options = ProducerOptions { acks: -1, codec: Codec::None };
+            producer = Some(Producer::new(cluster, SCHEMAS, options).await?);
+        }
+        for part in parts {
+            let records = match read_part(admin, Step::ReadSchemas, part).await {
+                Ok(read) => read.schemas,
+                Err(failure) => {
+                    self.failures.push(failure.prefixed(&format!("the schemas in {part} are missing: ")));
+                    continue;
+                }
+            };
+            let count = records.len();
+            if let Some(producer) = &mut producer {
+                for SchemaRecord { key, value, timestamp_ms } in records {
+                    let (partition, timestamp_ms, key) = (Some(0), Some(timestamp_ms), Some(key));
+                    producer
+                        .add(0, NewRecord { partition, timestamp_ms, key, value, headers: Vec::new() })
+                        .await?;
+                }
+                producer.flush().await?;
+            }
+            self.schema_records += count;
+        }
+        Ok(())
+    }
+
+    /// Without a cluster, this only counts.
+    async fn add_groups(
+        &mut self,
+        admin: &mut Admin,
+        reply: &RecoverTierReply,
+        mut cluster: Option<Cluster>,
+    ) {
+        let mut offsets = Offsets::new(&reply.topics);
+        for part in &reply.group_parts {
+            let groups = match read_part(admin, Step::ReadGroups, &part.name).await {
+                Ok(read) => offsets.select(read.groups, part.owner_generation),
+                Err(failure) => {
+                    self.failures
+                        .push(failure.prefixed(&format!("the offsets in {} are missing: ", part.name)));
+                    continue;
+                }
+            };
+            let Some(cluster) = &mut cluster else { continue };
+            for group in &groups {
+                offsets.commit(cluster, group).await;
+            }
+        }
+        let (whole, failures) = offsets.outcome();
+        self.groups = whole;
+        self.failures.extend(failures);
+    }
 }
 
 fn text_of(document: &Document) -> String {
