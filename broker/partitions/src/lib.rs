@@ -76,7 +76,7 @@ pub use manager::{ReplicaManager, TopicReplicas};
 pub use moves::HeldReplica;
 pub use options::ReplicaOptions;
 pub use ottla_log::ReadSlice;
-pub use ottla_tier_store::{Operation, TierStore};
+pub use ottla_tier_store::{DownloadQuota, Operation, TierStore};
 pub use partition::Partition;
 pub use read::{
     FetchResult, FetchingReplica, FoundOffset, Isolation, OffsetQuery, OffsetSearch, PartitionView,

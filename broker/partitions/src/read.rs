@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ottla_log::{Found, Log, LogError, ReadSlice, TimeQuery, Timed};
 use ottla_replica::follower::EpochEnd;
 use ottla_replica::{FollowerView, Input};
-use ottla_tier_store::Found as Searched;
+use ottla_tier_store::{Found as Searched, Requester};
 use ottla_wire::error_code::ErrorCode;
 
 use super::follow::History;
@@ -82,7 +82,7 @@ pub struct FetchResult {
     pub diverging: Option<(i32, i64)>,
     /// -1: read here.
     pub preferred_read_replica: i32,
-    /// The throttle of replication holds its records back: it is to be looked at again.
+    /// The throttle of replication, or the quota for downloads, holds its records back: it is to be looked at again.
     pub is_throttled: bool,
     /// The reader may see records at its offset, whether or not they fit into this answer.
     pub has_records: bool,
@@ -221,13 +221,18 @@ pub struct PartitionView {
 impl Partition {
     /// Reads for a consumer or a follower; a follower's fetch also says how far it is.
     pub fn fetch(&self, fetch: &FetchPartition) -> FetchResult {
+        self.fetch_for(fetch, Requester::default())
+    }
+
+    /// The same for a user, whose downloads from tiered storage take turns with those of others.
+    pub(crate) fn fetch_for(&self, fetch: &FetchPartition, by: Requester<'_>) -> FetchResult {
         let mut fetch = *fetch;
         let mut result = loop {
             let mut place = None;
             let result = self.locked(|state, wakes| self.fetch_locked(state, &fetch, &mut place, wakes));
             let result = result.unwrap_or_else(|refused| *refused);
             let Some(place) = place else { break result };
-            match self.read_tiered(place, &fetch, result) {
+            match self.read_tiered(place, &fetch, result, by) {
                 Ok(result) => break result,
                 Err(next_offset) => fetch.offset = next_offset,
             }

@@ -15,6 +15,7 @@ use ottla_replica::fetch_session::{
 };
 use ottla_security::Principal;
 use ottla_security::fetch_budgets::Reader;
+use ottla_tier_store::{DownloadQuota, Requester};
 use ottla_wire::error_code::ErrorCode;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -86,6 +87,8 @@ pub struct FetchRequest {
     pub uses_topic_ids: bool,
     /// What may be read; `None`: everything.
     pub permits: Option<Permits>,
+    /// Limits what is downloaded from tiered storage for it.
+    pub download_quota: Option<DownloadQuota>,
     /// What is asked, in the request's order.
     pub partitions: Vec<(PartitionKey, PartitionRequest)>,
     /// What the session drops.
@@ -433,7 +436,7 @@ fn look_at(
     } else {
         -1
     };
-    partition.fetch(&FetchPartition {
+    let fetch = FetchPartition {
         offset: asked_request.fetch_offset,
         bytes_max: usize::try_from(asked_request.bytes_max).unwrap_or(0).min(room),
         current_leader_epoch: asked_request.current_leader_epoch,
@@ -445,7 +448,9 @@ fn look_at(
         allow_follower: request.allow_follower,
         preferred_read_replica,
         at_least_one_batch: bytes_so_far == 0,
-    })
+    };
+    partition
+        .fetch_for(&fetch, Requester { user: &request.owner.name, quota: request.download_quota.as_ref() })
 }
 
 /// The refusal of a partition that has no replica here; where others have it, with its leader (KIP-951).

@@ -67,6 +67,7 @@ fn request((session_id, session_epoch): (i32, i32), asked: &[(i32, i64)]) -> Fet
         session_epoch,
         uses_topic_ids: false,
         permits: None,
+        download_quota: None,
         partitions: asked.iter().map(|&(index, offset)| (key(index), at(offset))).collect(),
         forgotten: Vec::new(),
     }

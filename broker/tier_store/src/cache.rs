@@ -17,8 +17,9 @@ use tokio::sync::Notify;
 
 use crate::courtesy;
 use crate::objects::StoreError;
-use crate::queue::Queue;
+use crate::queue::Queues;
 use crate::read::Lookup;
+use crate::requester::Requester;
 use crate::store::{TierStore, on_disk};
 
 /// Memory for footers. One of a 1 GiB segment without aborted transactions takes 8 KiB.
@@ -61,7 +62,7 @@ pub(crate) struct CachedChunk {
 struct State {
     footers: Lru<Key, Arc<Footer>>,
     chunks: Lru<Key, Arc<CachedChunk>>,
-    queue: Queue,
+    queue: Queues,
     /// In the queue, or being downloaded.
     pending: HashSet<Key>,
     /// One for each worker that is busy.
@@ -85,7 +86,7 @@ impl Cache {
         let state = State {
             footers: Lru::new(FOOTER_BYTES_MAX),
             chunks: Lru::new(bytes_max),
-            queue: Queue::default(),
+            queue: Queues::default(),
             pending: HashSet::new(),
             running: Vec::new(),
             workers: 0,
@@ -136,21 +137,37 @@ impl TierStore {
         }
     }
 
-    pub(crate) fn footer(self: &Arc<Self>, folder: Folder, part: Part, need: Need) -> Lookup<Arc<Footer>> {
+    pub(crate) fn footer(
+        self: &Arc<Self>,
+        folder: Folder,
+        part: Part,
+        need: Need,
+        by: Requester<'_>,
+    ) -> Lookup<Arc<Footer>> {
         let download = Download { folder, part, chunk: None };
         let mut state = self.cache.state.lock();
         let found = state.footers.get(&download.key()).cloned();
-        found.map_or_else(|| self.ask(&mut state, download, need), Lookup::Ready)
+        found.map_or_else(|| self.ask(&mut state, download, need, by), Lookup::Ready)
     }
 
-    pub(crate) fn chunk(self: &Arc<Self>, download: Download, need: Need) -> Lookup<Arc<CachedChunk>> {
+    pub(crate) fn chunk(
+        self: &Arc<Self>,
+        download: Download,
+        need: Need,
+        by: Requester<'_>,
+    ) -> Lookup<Arc<CachedChunk>> {
         let mut state = self.cache.state.lock();
         let found = state.chunks.get(&download.key()).cloned();
-        found.map_or_else(|| self.ask(&mut state, download, need), Lookup::Ready)
+        found.map_or_else(|| self.ask(&mut state, download, need, by), Lookup::Ready)
     }
 
     /// The file of a chunk is gone or damaged: downloads it again.
-    pub(crate) fn lost<T>(self: &Arc<Self>, download: Download, error: &std::io::Error) -> Lookup<T> {
+    pub(crate) fn lost<T>(
+        self: &Arc<Self>,
+        download: Download,
+        error: &std::io::Error,
+        by: Requester<'_>,
+    ) -> Lookup<T> {
         // Otherwise the file may be sound, for example if the process has too many open files.
         if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof | ErrorKind::InvalidData) {
             return Lookup::Failed;
@@ -160,10 +177,16 @@ impl TierStore {
             // The next start removes what is left.
             self.threads().spawn_blocking(move || drop(std::fs::remove_file(&chunk.path)));
         }
-        self.ask(&mut state, download, Need::Now)
+        self.ask(&mut state, download, Need::Now, by)
     }
 
-    fn ask<T>(self: &Arc<Self>, state: &mut State, download: Download, need: Need) -> Lookup<T> {
+    fn ask<T>(
+        self: &Arc<Self>,
+        state: &mut State,
+        download: Download,
+        need: Need,
+        by: Requester<'_>,
+    ) -> Lookup<T> {
         let key = download.key();
         if state.failed.get(&key).is_some_and(|at| at.elapsed() < FAILURE_PAUSE) {
             return Lookup::Failed;
@@ -172,7 +195,12 @@ impl TierStore {
         if state.pending.contains(&key) || (need == Need::Ahead && state.pending.len() >= downloads_max) {
             return Lookup::Pending;
         }
-        if !state.queue.push(download) {
+        let (user, bytes) =
+            (by.user_id(), download.chunk.map_or(download.part.tail_bytes, |chunk| chunk.length.into()));
+        if state.queue.has_room(user, &download) && !by.try_count(bytes) {
+            return Lookup::Throttled;
+        }
+        if !state.queue.push(user, download) {
             return Lookup::Pending;
         }
         self.counters.cache_misses.add(usize::from(need == Need::Now));

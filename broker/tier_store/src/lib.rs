@@ -13,6 +13,7 @@
 //! | `notes` | what a cluster notes about itself, for a recovery |
 //! | `note_parts` | writes and reads a note in parts |
 //! | `cache` | downloads what readers have asked for, and keeps it |
+//! | `requester`, `queue` | whose quota a download counts for, and whose turn it is |
 //! | `courtesy` | lets other threads go first while a download copies bytes |
 //! | `read` | finds records by offset and by time, without waiting |
 //!
@@ -29,6 +30,7 @@ mod options;
 mod owner;
 mod queue;
 mod read;
+mod requester;
 mod shared;
 mod store;
 #[cfg(test)]
@@ -41,6 +43,7 @@ pub use objects::StoreError;
 pub use options::{Location, OptionsError, Provider, TierOptions};
 pub use owner::Owner;
 pub use read::{Found, Lookup, Records};
+pub use requester::{DownloadQuota, Requester};
 pub use shared::{Slices, Sweep, Swept};
 pub use store::{Operation, Requests, TierCounters, TierStore};
 pub use upload::{PIECE_BYTES, Source};

@@ -1,4 +1,4 @@
-//! Decides which download runs next, so that the readers of one topic cannot make those of the others wait.
+//! Decides which download runs next, so that one user cannot make the others wait. Users take turns, and so do the topics of each user.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
@@ -6,7 +6,7 @@ use ottla_tier::{Folder, TopicFolder};
 
 use crate::cache::Download;
 
-/// Downloads that wait for their turn; one lane can have half of them.
+/// Downloads of one user that wait for their turn; one lane can have half of them.
 const QUEUED_MAX: usize = 1_000;
 /// A lane can always have so many, even beyond that limit. Otherwise, other topics could keep it from getting its turns.
 const QUEUED_PER_LANE_MIN: usize = 4;
@@ -35,8 +35,46 @@ struct Lane {
     listed: HashSet<Folder>,
 }
 
+/// The downloads of all users.
 #[derive(Default)]
-pub(crate) struct Queue {
+pub(crate) struct Queues {
+    /// None is empty.
+    by_user: HashMap<u64, Queue>,
+    /// Begins with the user who has waited longest for a turn.
+    turns: VecDeque<u64>,
+}
+
+impl Queues {
+    pub(crate) fn has_room(&self, user: u64, download: &Download) -> bool {
+        self.by_user.get(&user).is_none_or(|queue| queue.has_room(download))
+    }
+
+    /// Returns whether there was room. If not, [`Self::pop`] names the partition later.
+    pub(crate) fn push(&mut self, user: u64, download: Download) -> bool {
+        let first = || {
+            self.turns.push_back(user);
+            Queue::default()
+        };
+        self.by_user.entry(user).or_insert_with(first).push(download)
+    }
+
+    /// Takes a download of the next user who has one that can run.
+    pub(crate) fn pop(&mut self, running: &[Download], woken: &mut HashSet<Folder>) -> Option<Download> {
+        let take = |(at, user)| Some((at, self.by_user.get_mut(user)?.pop(running, woken)?));
+        let (at, download) = self.turns.iter().enumerate().find_map(take)?;
+        let user = self.turns.remove(at)?;
+        if self.by_user.get(&user).is_some_and(|queue| queue.queued > 0) {
+            self.turns.push_back(user);
+        } else {
+            self.by_user.remove(&user);
+        }
+        Some(download)
+    }
+}
+
+/// The downloads of one user.
+#[derive(Default)]
+struct Queue {
     lanes: HashMap<LaneId, Lane>,
     /// Begins with the lane that has waited longest for a turn.
     turns: VecDeque<LaneId>,
@@ -44,18 +82,21 @@ pub(crate) struct Queue {
 }
 
 impl Queue {
-    /// Returns whether there was room. If not, [`Self::pop`] names the partition later.
-    pub(crate) fn push(&mut self, download: Download) -> bool {
-        let id = LaneId::of(&download);
+    fn has_room(&self, download: &Download) -> bool {
+        let own = self.lanes.get(&LaneId::of(download)).map_or(0, |lane| lane.downloads.len());
+        own < QUEUED_PER_LANE_MIN || (self.queued < QUEUED_MAX && own < QUEUED_MAX / 2)
+    }
+
+    fn push(&mut self, download: Download) -> bool {
+        let (id, has_room) = (LaneId::of(&download), self.has_room(&download));
         let lane = self.lanes.entry(id).or_default();
-        let own = lane.downloads.len();
-        if own >= QUEUED_PER_LANE_MIN && (self.queued >= QUEUED_MAX || own >= QUEUED_MAX / 2) {
+        if !has_room {
             if lane.listed.insert(download.folder) {
                 lane.turned_away.push_back(download.folder);
             }
             return false;
         }
-        if own == 0 {
+        if lane.downloads.is_empty() {
             self.turns.push_back(id);
         }
         lane.downloads.push_back(download);
@@ -64,7 +105,7 @@ impl Queue {
     }
 
     /// Takes a download from the lane with the fewest running ones. Adds the partitions whose readers should ask again to `woken`.
-    pub(crate) fn pop(&mut self, running: &[Download], woken: &mut HashSet<Folder>) -> Option<Download> {
+    fn pop(&mut self, running: &[Download], woken: &mut HashSet<Folder>) -> Option<Download> {
         let has_large = running.iter().any(Download::is_large);
         let possible = || self.turns.iter().enumerate().filter(|(_, id)| !(has_large && id.is_large));
         let rivals = |id: &LaneId| running.iter().filter(|other| LaneId::of(other) == *id).count();
@@ -127,6 +168,21 @@ mod tests {
         assert_eq!(next(&mut queue, &running), Some((1, SMALL)));
         assert_eq!(next(&mut queue, &running), None);
         assert_eq!(next(&mut queue, &[]), Some((1, LARGE)));
+    }
+
+    #[test]
+    fn a_user_gets_its_turn_however_many_topics_another_one_reads() {
+        let mut queues = Queues::default();
+        assert!((10..300).all(|topic| queues.push(1, download(topic, 0, SMALL))));
+        assert!(
+            queues.push(2, download(1, 0, LARGE)) && (0..2).all(|at| queues.push(3, download(2, at, SMALL)))
+        );
+        let mut next = |running| Some(queues.pop(running, &mut HashSet::new())?.folder.topic_id.as_u128());
+        let large = [download(3, 0, LARGE)];
+        assert_eq!([(); 5].map(|()| next(&large).unwrap()), [10, 2, 11, 2, 12]);
+        assert_eq!(next(&[]), Some(1));
+        while next(&[]).is_some() {}
+        assert!(queues.by_user.is_empty() && queues.turns.is_empty());
     }
 
     #[test]

@@ -10,6 +10,7 @@ use ottla_tier::{Chunk, Folder, Footer, Part, Wanted};
 use ottla_wire::records::{BatchHeader, HEADER_BYTES};
 
 use crate::cache::{Download, Need};
+use crate::requester::Requester;
 use crate::store::TierStore;
 
 /// So many chunks after the one that somebody reads are downloaded too.
@@ -22,6 +23,8 @@ pub enum Lookup<T> {
     Ready(T),
     /// Look again when [`TierStore::arrivals`] names the partition.
     Pending,
+    /// The reader's quota allows no download now, so none has begun.
+    Throttled,
     /// It could not be downloaded a moment ago.
     Failed,
 }
@@ -32,6 +35,7 @@ macro_rules! ready {
         match $lookup {
             Lookup::Ready(found) => found,
             Lookup::Pending => return Lookup::Pending,
+            Lookup::Throttled => return Lookup::Throttled,
             Lookup::Failed => return Lookup::Failed,
         }
     };
@@ -69,13 +73,14 @@ impl TierStore {
         (part, next): (Part, Option<Part>),
         wanted: Wanted,
         wants_aborted: bool,
+        by: Requester<'_>,
     ) -> Lookup<Found<Records>> {
-        let footer = ready!(self.footer(folder, part, Need::Now));
+        let footer = ready!(self.footer(folder, part, Need::Now, by));
         let Some((chunk, later)) = footer.chunks_from(wanted.offset).split_first() else {
             return Lookup::Failed;
         };
         let download = Download { folder, part, chunk: Some(*chunk) };
-        let cached = ready!(self.chunk(download, Need::Now));
+        let cached = ready!(self.chunk(download, Need::Now, by));
         let until = wanted.until.min(part.end_offset).min(chunk.end_offset);
         let read = File::open(&cached.path).and_then(|file| {
             let slice =
@@ -85,10 +90,10 @@ impl TierStore {
         let (file, slice) = match read {
             Ok(Some(found)) => found,
             Ok(None) => return Lookup::Ready(Found::NotBefore(until)),
-            Err(error) => return self.lost(download, &error),
+            Err(error) => return self.lost(download, &error, by),
         };
         self.counters.cache_hits.add(1);
-        self.read_ahead(folder, part, later, next);
+        self.read_ahead(folder, part, later, next, by);
         Lookup::Ready(Found::Here(Records {
             file: Arc::new(file),
             position: slice.position as u64,
@@ -98,15 +103,22 @@ impl TierStore {
         }))
     }
 
-    fn read_ahead(self: &Arc<Self>, folder: Folder, part: Part, later: &[Chunk], next: Option<Part>) {
+    fn read_ahead(
+        self: &Arc<Self>,
+        folder: Folder,
+        part: Part,
+        later: &[Chunk],
+        next: Option<Part>,
+        by: Requester<'_>,
+    ) {
         for chunk in later.iter().take(CHUNKS_AHEAD) {
-            self.chunk(Download { folder, part, chunk: Some(*chunk) }, Need::Ahead);
+            self.chunk(Download { folder, part, chunk: Some(*chunk) }, Need::Ahead, by);
         }
         if let Some(part) = next.filter(|_| later.len() < CHUNKS_AHEAD)
-            && let Lookup::Ready(footer) = self.footer(folder, part, Need::Ahead)
+            && let Lookup::Ready(footer) = self.footer(folder, part, Need::Ahead, by)
             && let Some(chunk) = footer.chunks_from(part.first_offset).first()
         {
-            self.chunk(Download { folder, part, chunk: Some(*chunk) }, Need::Ahead);
+            self.chunk(Download { folder, part, chunk: Some(*chunk) }, Need::Ahead, by);
         }
     }
 
@@ -119,15 +131,17 @@ impl TierStore {
         timestamp: i64,
         offsets: Range<i64>,
     ) -> Lookup<Found<(i64, i64, i32)>> {
-        let footer = ready!(self.footer(folder, part, Need::Now));
+        // Searches take turns before they get here.
+        let by = Requester::default();
+        let footer = ready!(self.footer(folder, part, Need::Now, by));
         let Some(chunk) = first_with_time(&footer, timestamp, &offsets) else {
             return Lookup::Ready(Found::NotBefore(offsets.end));
         };
         let download = Download { folder, part, chunk: Some(chunk) };
-        let read = std::fs::read(&ready!(self.chunk(download, Need::Now)).path);
+        let read = std::fs::read(&ready!(self.chunk(download, Need::Now, by)).path);
         let bytes = match read.and_then(|bytes| chunk.check(&bytes).map(|_| bytes).map_err(damaged)) {
             Ok(bytes) => bytes,
-            Err(error) => return self.lost(download, &error),
+            Err(error) => return self.lost(download, &error, by),
         };
         let next_offset = chunk.end_offset.min(offsets.end);
         match Chunk::find_time(bytes.into(), timestamp, offsets) {

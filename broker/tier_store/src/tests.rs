@@ -76,7 +76,7 @@ impl Fixture {
         loop {
             match look() {
                 Lookup::Ready(found) => return Some(found),
-                Lookup::Failed => return None,
+                Lookup::Failed | Lookup::Throttled => return None,
                 Lookup::Pending => {
                     let arrived = tokio::time::timeout(Duration::from_secs(60), self.store.arrivals()).await;
                     assert!(arrived.unwrap().contains(&FOLDER));
@@ -87,7 +87,9 @@ impl Fixture {
 
     async fn batch(&self, part: Part, offset: i64) -> Option<Vec<u8>> {
         let wanted = Wanted { offset, until: i64::MAX, bytes_max: 1, at_least_one_batch: true };
-        let found = self.until_known(|| self.store.read(FOLDER, (part, None), wanted, false)).await?;
+        let found = self
+            .until_known(|| self.store.read(FOLDER, (part, None), wanted, false, Requester::default()))
+            .await?;
         let Found::Here(records) = found else { panic!("{found:?}") };
         let mut bytes = vec![0; records.length];
         records.file.read_exact_at(&mut bytes, records.position).unwrap();
@@ -113,6 +115,34 @@ async fn records_come_back_unchanged_through_a_cache_that_is_smaller_than_they_a
     assert_eq!(search(16, 10..13).await, Some(Found::NotBefore(13)));
     fixture.store.clear_cache();
     assert!(fixture.batch(part, 15).await.as_ref() == Some(&written[5]), "somebody has removed the files");
+}
+
+#[tokio::test]
+async fn a_whole_download_counts_once_for_the_quota_and_none_begins_beyond_it() {
+    let fixture = Fixture::new(1 << 30);
+    let part = fixture.upload(0, &batches(0, &[3 << 20, 3 << 20, 3 << 20]), 16 << 20).await.unwrap();
+    let counted = Arc::new(parking_lot::Mutex::new(0));
+    let shared = Arc::clone(&counted);
+    let quota = DownloadQuota::new(move |bytes| {
+        let mut counted = shared.lock();
+        let fits = *counted + bytes <= 4 << 20;
+        *counted += if fits { bytes } else { 0 };
+        fits
+    });
+    let read = |offset| {
+        let wanted = Wanted { offset, until: i64::MAX, bytes_max: 1, at_least_one_batch: false };
+        fixture.store.read(
+            FOLDER,
+            (part, None),
+            wanted,
+            false,
+            Requester { user: "eve", quota: Some(&quota) },
+        )
+    };
+    assert!(fixture.until_known(|| read(0)).await.is_some());
+    assert!(matches!((read(0), read(1)), (Lookup::Ready(_), Lookup::Throttled)));
+    assert_eq!(*counted.lock(), part.tail_bytes + fixture.store.counters.fetched_bytes.get());
+    assert!(fixture.batch(part, 1).await.is_some() && matches!(read(1), Lookup::Ready(_)));
 }
 
 #[tokio::test]
@@ -232,11 +262,14 @@ async fn a_damaged_file_in_the_cache_is_downloaded_again() {
     let (fixture, written) = (Fixture::new(1 << 30), batches(0, &[100, 100]));
     let part = fixture.upload(0, &written, 1 << 20).await.unwrap();
     let overwrite = |bytes: &[u8]| {
-        let Lookup::Ready(footer) = fixture.store.footer(FOLDER, part, Need::Now) else {
+        let Lookup::Ready(footer) = fixture.store.footer(FOLDER, part, Need::Now, Requester::default())
+        else {
             panic!("no footer")
         };
         let download = Download { folder: FOLDER, part, chunk: Some(footer.chunks_from(0)[0]) };
-        let Lookup::Ready(cached) = fixture.store.chunk(download, Need::Now) else { panic!("no chunk") };
+        let Lookup::Ready(cached) = fixture.store.chunk(download, Need::Now, Requester::default()) else {
+            panic!("no chunk")
+        };
         std::fs::write(&cached.path, bytes).unwrap();
     };
     fixture.batch(part, 0).await.unwrap();

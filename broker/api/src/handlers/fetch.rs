@@ -71,6 +71,9 @@ pub(super) fn handle(
         let burst = context.quotas.burst_bytes(QuotaKind::Fetch, &call.principal, call.client_name());
         fetch.bytes_max = fetch.bytes_max.min(burst);
         fetch.bytes_min = fetch.bytes_min.min(fetch.bytes_max);
+        if context.replicas.shared().options.tier.is_some() {
+            fetch.download_quota = context.quotas.for_downloads(&call.principal, call.client_id.as_ref());
+        }
     }
     Answer::Waiting(Box::pin(async move {
         let is_full = fetch.session_epoch <= 0;
@@ -170,6 +173,7 @@ fn translate(context: &BrokerContext, call: &Call, request: FetchRequest) -> Fet
         session_epoch,
         uses_topic_ids,
         permits: None,
+        download_quota: None,
         partitions: request.topics.into_iter().flat_map(|topic| partitions(uses_topic_ids, topic)).collect(),
         forgotten,
     }

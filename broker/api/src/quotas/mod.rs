@@ -9,6 +9,7 @@
 //! | [`rate`] | measures rates (pure) |
 //! | [`limits`] | finds the limit for a client |
 //! | `changes` | counts what a command changes in the metadata |
+//! | `downloads` | counts what is downloaded from tiered storage for a client |
 //! | `measures` | limits the number of measures |
 //! | `request` | counts the time that a handler needed |
 //! | `throttle` | writes the throttle time into an encoded answer |
@@ -17,6 +18,7 @@
 //! [`Quotas`] compares what clients have used recently with their limits.
 
 pub mod changes;
+mod downloads;
 pub mod limits;
 mod measures;
 pub mod rate;
@@ -71,6 +73,7 @@ pub struct Quotas {
     limits: ArcSwap<QuotaLimits>,
     windows: QuotaWindows,
     rates: OfClients<Rate>,
+    downloads: OfClients<Rate>,
     buckets: OfClients<TokenBucket>,
     addresses: Mutex<Measures<IpAddr, (), Rate>>,
     /// What the coordinators have written.
@@ -85,6 +88,7 @@ impl Quotas {
             limits: ArcSwap::default(),
             windows,
             rates: Mutex::default(),
+            downloads: Mutex::default(),
             buckets: Mutex::default(),
             addresses: Mutex::new(Measures::without_users()),
             written: Mutex::default(),
@@ -98,6 +102,7 @@ impl Quotas {
         let limits = Arc::new(limits);
         self.limits.store(Arc::clone(&limits));
         self.rates.lock().retain(|(kind, sharers)| limits.is_limit_of(*kind, sharers));
+        self.downloads.lock().retain(|(kind, sharers)| limits.is_limit_of(*kind, sharers));
         self.buckets.lock().retain(|(kind, sharers)| limits.is_limit_of(*kind, sharers));
         self.written.lock().retain(|writers| match writers {
             Writers::OfQuota(sharers) => limits.is_limit_of(QuotaKind::Produce, sharers),

@@ -126,6 +126,7 @@ async fn fetch(broker: &Broker, request: FetchRequest) -> FetchResponse {
         session_epoch: request.session_epoch,
         uses_topic_ids: true,
         permits: None,
+        download_quota: None,
         partitions: Vec::new(),
         forgotten: Vec::new(),
     };
@@ -419,6 +420,7 @@ async fn a_waiting_consumer_is_woken_when_the_follower_has_the_record() {
         session_epoch: session.1,
         uses_topic_ids: true,
         permits: None,
+        download_quota: None,
         // In the second round partition 1 has a record already.
         partitions: partitions
             .into_iter()
@@ -474,6 +476,7 @@ async fn a_followers_session_outlives_its_last_partition() {
         session_epoch,
         uses_topic_ids: true,
         permits: None,
+        download_quota: None,
         partitions,
         forgotten,
     };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_log::{Log, ReadSlice};
 use ottla_tier::{Folder, Part, Wanted};
-use ottla_tier_store::{Found, Lookup};
+use ottla_tier_store::{Found, Lookup, Requester};
 use ottla_wire::error_code::ErrorCode;
 
 use super::replica::ReplicaTier;
@@ -93,6 +93,7 @@ impl Partition {
         place: Place,
         fetch: &FetchPartition,
         mut result: FetchResult,
+        by: Requester<'_>,
     ) -> Result<FetchResult, i64> {
         let unreadable = FetchResult::refused(ErrorCode::KafkaStorageError);
         let Some(store) = &self.shared.options.tier else { return Ok(unreadable) };
@@ -105,7 +106,7 @@ impl Partition {
         };
         let wants_aborted = fetch.isolation == Isolation::ReadCommitted;
         result.aborted = wants_aborted.then(Vec::new);
-        match store.read(folder, (part, next), wanted, wants_aborted) {
+        match store.read(folder, (part, next), wanted, wants_aborted, by) {
             Lookup::Failed => return Ok(unreadable),
             Lookup::Ready(Found::NotBefore(offset)) => return Err(offset),
             Lookup::Ready(Found::Here(records)) if records.length > 0 => {
@@ -114,6 +115,7 @@ impl Partition {
                 result.aborted = aborted;
                 result.traffic = Some(Arc::clone(&self.traffic));
             }
+            Lookup::Throttled => result.is_throttled = true,
             Lookup::Ready(Found::Here(_)) | Lookup::Pending => {}
         }
         Ok(result)
@@ -131,7 +133,7 @@ impl Partition {
                 Ok(Found::Here(FoundOffset { timestamp, offset, leader_epoch }))
             }
             Lookup::Ready(Found::NotBefore(offset)) => Ok(Found::NotBefore(offset)),
-            Lookup::Pending => Err(ErrorCode::ReplicaNotAvailable),
+            Lookup::Pending | Lookup::Throttled => Err(ErrorCode::ReplicaNotAvailable),
             Lookup::Failed => Err(ErrorCode::KafkaStorageError),
         }
     }
