@@ -39,7 +39,7 @@ pub(super) fn handle(
     let begun = key.and_then(|key| {
         share_requests::check_count(&said)?;
         access.group(Operation::Read, &key.group_id)?;
-        context.share.session_acknowledge(&key, request.share_session_epoch)?;
+        context.share.sessions.acknowledge(&key, request.share_session_epoch)?;
         Ok(key)
     });
     let session = match begun {
@@ -59,7 +59,7 @@ pub(super) fn handle(
         let outcomes =
             share_requests::acknowledge(Arc::clone(&context), access, session.clone(), said, renews).await;
         if is_last {
-            context.share.end_session(&session);
+            context.share.sessions.end(&session);
         }
         let lock_ms = context.share.lock_duration_ms(&session.group_id);
         respond(&context, &listener, outcomes, lock_ms)

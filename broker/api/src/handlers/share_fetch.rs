@@ -68,7 +68,7 @@ pub(super) fn handle(
         let outcomes =
             share_requests::acknowledge(Arc::clone(&context), access, session.clone(), said, renews).await;
         if is_last {
-            context.share.end_session(&session);
+            context.share.sessions.end(&session);
         }
         // A client that is already above its quota gets no more records, also on a new connection.
         let is_over_quota =
@@ -139,7 +139,7 @@ fn begin(
         .iter()
         .flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic_id, *index)))
         .collect();
-    let connection = client.share.get_or_insert_with(|| context.share.connected()).id();
+    let connection = client.share.get_or_insert_with(|| context.share.sessions.connected()).id();
     // Only a new session is counted for its client.
     let owner = match request.share_session_epoch {
         INITIAL_EPOCH => format!("{}@{}", client.principal, client.host),
@@ -153,7 +153,7 @@ fn begin(
         connection,
         owner: &owner,
     };
-    let partitions = context.share.session_fetch(&key, fetch).map_err(|code| (code, None))?;
+    let partitions = context.share.sessions.fetch(&key, fetch).map_err(|code| (code, None))?;
     Ok((key, partitions))
 }
 

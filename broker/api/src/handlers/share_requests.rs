@@ -61,7 +61,7 @@ pub(super) async fn acknowledge(
                         topic_id: partition.0,
                         partition: partition.1,
                     };
-                    context.share.acknowledge(&key, &session.member_id, &said).await
+                    context.share.partitions.acknowledge(&key, &session.member_id, &said).await
                 }
                 Err(code) => Err(code),
             };

@@ -41,11 +41,17 @@ impl StateRequest {
         command: &Command,
     ) -> Result<ReadState, Refused> {
         let key = self.key(topic_id, partition)?;
-        Ok(self.context.share.state_here(&key, command, self.owner.as_ref()).await?.unwrap_or_default())
+        Ok(self
+            .context
+            .share
+            .coordinators
+            .submit(&key, command, self.owner.as_ref())
+            .await?
+            .unwrap_or_default())
     }
 
     pub(super) async fn summary(&self, topic_id: Uuid, partition: i32) -> Result<ReadState, Refused> {
-        self.context.share.summary_here(&self.key(topic_id, partition)?).await
+        self.context.share.coordinators.summary(&self.key(topic_id, partition)?).await
     }
 
     fn key(&self, topic_id: Uuid, partition: i32) -> Result<ShareKey, Refused> {

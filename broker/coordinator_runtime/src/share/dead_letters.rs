@@ -4,6 +4,7 @@
 //! Each share-partition has one task, which runs only while there is something to write. The state machine decides what to write,
 //! where and how often ([`ottla_coordinator::share_partition::dead_letter`]).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,11 +12,11 @@ use ottla_coordinator::share_partition::SharePartition;
 use ottla_coordinator::share_partition::dead_letter::{
     self, Contents, DeadLetters, Destination, FoundTopic, Origin, Rules, Tries,
 };
-use ottla_link::Clock;
 use ottla_link::log_limit::{LogLimit, cut};
+use ottla_link::{Clock, ControllerClient};
 use ottla_metadata::config::{broker_value, topic_value};
 use ottla_metadata::image::MetadataImage;
-use ottla_partitions::{Isolation, Partition};
+use ottla_partitions::{Isolation, Partition, ReplicaManager};
 use ottla_proto::controller as proto;
 use ottla_wire::encode::Records;
 use ottla_wire::error_code::ErrorCode;
@@ -24,20 +25,20 @@ use ottla_wire::records::{Batch, Batches};
 use tokio::sync::Semaphore;
 use uuid::Uuid;
 
-use super::ShareService;
+use super::batches::{READ_BYTES_MAX, read};
 use super::live::LivePartition;
-use super::reading::{READ_BYTES_MAX, read};
 use super::settings::{copies_records, dead_letter_topic};
-use crate::peers::PeersError;
+use super::{ShareCounters, ShareFoundation};
+use crate::peers::{Peers, PeersError};
 
 /// What a topic must say to take dead letters.
 const TAKES_DEAD_LETTERS: &str = "errors.deadletterqueue.group.enable";
 /// Batches that are made and written at a time; each has at most [`READ_BYTES_MAX`].
-pub(super) const WRITES_AT_ONCE: usize = 8;
+const WRITES_AT_ONCE: usize = 8;
 /// How long the replicas of the dead-letter topic may take.
 const PRODUCE_TIMEOUT_MS: i32 = 10_000;
 /// How long its leader may take to answer.
-pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the creation of the topic may take.
 const CREATION_PATIENCE: Duration = Duration::from_secs(5);
 /// This broker and the topic's leader hear of it by then.
@@ -77,43 +78,56 @@ struct Target {
     bytes_max: usize,
 }
 
-impl ShareService {
-    /// Writes what waits for its dead letters, unless that is under way.
-    pub(super) fn write_dead_letters(self: &Arc<Self>, live: &Arc<LivePartition>) {
-        {
-            let mut inner = live.lock();
-            let waits = inner.machine.as_ref().is_some_and(|machine| !machine.dead_letters().is_empty());
-            if !waits || inner.ended.is_some() || inner.writes_dead_letters {
-                return;
-            }
-            inner.writes_dead_letters = true;
+/// See the module.
+pub(super) struct DeadLetterWriter {
+    /// Limits how many tasks build batches of dead letters at the same time.
+    turns: Semaphore,
+    /// The leaders of the dead-letter topics.
+    leaders: Peers,
+    replicas: Arc<ReplicaManager>,
+    controller: ControllerClient,
+    /// The node's file.
+    properties: Arc<BTreeMap<String, String>>,
+    counters: Arc<ShareCounters>,
+}
+
+impl DeadLetterWriter {
+    pub(super) fn new(foundation: &ShareFoundation, counters: &Arc<ShareCounters>) -> Self {
+        Self {
+            turns: Semaphore::new(WRITES_AT_ONCE),
+            leaders: Peers::new("ottla-dead-letters", ANSWER_TIMEOUT),
+            replicas: Arc::clone(&foundation.replicas),
+            controller: foundation.controller.clone(),
+            properties: Arc::clone(&foundation.properties),
+            counters: Arc::clone(counters),
         }
-        let (service, live) = (Arc::clone(self), Arc::clone(live));
-        self.spawn(async move {
-            let mut tries = Tries::default();
-            while let Some(letters) = next(&live) {
-                let done = match service.try_to_write(&live, &letters).await {
-                    Ok(written) => {
-                        tries = Tries::default();
-                        service.counters.dead_letters.add(count(&written));
-                        written
-                    }
-                    Err(Failure::Passes(reason)) => {
-                        if let Some(pause_ms) = tries.failed() {
-                            tokio::time::sleep(Duration::from_millis(pause_ms)).await;
-                            continue;
-                        }
-                        tries = Tries::default();
-                        service.give_up_letters(&live, &reason, letters)
-                    }
-                    Err(Failure::Stays(reason, letters)) => service.give_up_letters(&live, &reason, letters),
-                };
-                if let Some(machine) = &mut live.lock().machine {
-                    machine.archive(&done);
+    }
+
+    /// Writes letters until none waits, after [`begin`]. Calls `save` each time that it has archived records.
+    pub(super) async fn write_all(&self, live: &LivePartition, save: impl Fn()) {
+        let mut tries = Tries::default();
+        while let Some(letters) = next(live) {
+            let done = match self.try_to_write(live, &letters).await {
+                Ok(written) => {
+                    tries = Tries::default();
+                    self.counters.dead_letters.add(count(&written));
+                    written
                 }
-                service.save(&live);
+                Err(Failure::Passes(reason)) => {
+                    if let Some(pause_ms) = tries.failed() {
+                        tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+                        continue;
+                    }
+                    tries = Tries::default();
+                    self.give_up_letters(live, &reason, letters)
+                }
+                Err(Failure::Stays(reason, letters)) => self.give_up_letters(live, &reason, letters),
+            };
+            if let Some(machine) = &mut live.lock().machine {
+                machine.archive(&done);
             }
-        });
+            save();
+        }
     }
 
     /// These records are archived without a dead letter.
@@ -148,20 +162,20 @@ impl ShareService {
         live: &LivePartition,
         letters: &[DeadLetters],
     ) -> Result<Vec<DeadLetters>, Failure> {
-        let image = self.foundation.replicas.image();
+        let image = self.replicas.image();
         let group_id = &live.key.group_id;
         let mut target = self.target(&image, live, letters)?;
         if target.is_none() {
-            self.create_dead_letter_topic(dead_letter_topic(&image, group_id), letters).await?;
+            self.create_topic(dead_letter_topic(&image, group_id), letters).await?;
             tokio::time::sleep(CREATION_PAUSE).await;
-            target = self.target(&self.foundation.replicas.image(), live, letters)?;
+            target = self.target(&self.replicas.image(), live, letters)?;
         }
         let target = target
             .ok_or_else(|| Failure::Passes("this broker does not know the new topic yet".to_owned()))?;
         let caller = live.lock().caller.clone();
         caller.wait().await;
         // It is closed by nobody.
-        let turn = self.dead_letter_turns.acquire().await;
+        let turn = self.turns.acquire().await;
         let contents = if copies_records(&image, group_id) {
             contents(&live.replica, letters, target.bytes_max).await
         } else {
@@ -184,7 +198,7 @@ impl ShareService {
                 ..Default::default()
             }],
         };
-        let answer = self.dead_letter_leaders.ask(&self.foundation.replicas, target.leader, &request).await?;
+        let answer = self.leaders.ask(&self.replicas, target.leader, &request).await?;
         drop(turn);
         // Above the quota, the leader reads nothing more for so long.
         let throttle_ms = u64::try_from(answer.throttle_time_ms).unwrap_or(0);
@@ -205,10 +219,10 @@ impl ShareService {
         live: &LivePartition,
         letters: &[DeadLetters],
     ) -> Result<Option<Target>, Failure> {
-        let broker_id = Some(self.foundation.replicas.shared().options.broker_id);
-        let of_brokers = |name: &str| broker_value(image, &self.foundation.properties, broker_id, name);
+        let broker_id = Some(self.replicas.shared().options.broker_id);
+        let of_brokers = |name: &str| broker_value(image, &self.properties, broker_id, name);
         let name = dead_letter_topic(image, &live.key.group_id);
-        let of_topic = |setting: &str| topic_value(image, &self.foundation.properties, None, name, setting);
+        let of_topic = |setting: &str| topic_value(image, &self.properties, None, name, setting);
         let topic = image.topic_by_name(name);
         let rules = Rules {
             topic: name,
@@ -237,7 +251,7 @@ impl ShareService {
         }))
     }
 
-    async fn create_dead_letter_topic(&self, name: &str, letters: &[DeadLetters]) -> Result<(), Failure> {
+    async fn create_topic(&self, name: &str, letters: &[DeadLetters]) -> Result<(), Failure> {
         let configs = [(TAKES_DEAD_LETTERS, "true"), ("message.timestamp.type", "CreateTime")];
         let config =
             |(name, value): (&str, &str)| proto::ConfigValue { name: name.into(), value: Some(value.into()) };
@@ -249,7 +263,7 @@ impl ShareService {
             configs: configs.map(config).to_vec(),
         };
         let command = proto::CreateTopics { validate_only: false, topics: vec![topic] };
-        let decided = self.foundation.controller.submit(command, CREATION_PATIENCE).await;
+        let decided = self.controller.submit(command, CREATION_PATIENCE).await;
         let created = decided.map_err(|error| Failure::Passes(error.to_string()))?.reply;
         let code = created.topics.first().map_or(0, |topic| topic.error_code);
         let message = created.topics.first().map(|topic| topic.message.as_str());
@@ -259,6 +273,15 @@ impl ShareService {
             error => Err(Failure::of(error, message, letters)),
         }
     }
+}
+
+/// Whether letters wait and no task writes them yet. Then the caller has to start that task.
+pub(super) fn begin(live: &LivePartition) -> bool {
+    let mut inner = live.lock();
+    let waits = inner.machine.as_ref().is_some_and(|machine| !machine.dead_letters().is_empty());
+    let begins = waits && inner.ended.is_none() && !inner.writes_dead_letters;
+    inner.writes_dead_letters |= begins;
+    begins
 }
 
 /// The letters that can be written now. `None`: there are none, and the task ends.

@@ -2,12 +2,63 @@
 
 use std::fmt::Write;
 
-use super::{ShareCounts, ShareService};
+use ottla_link::Counter;
+
+use super::ShareService;
 
 /// Types of acknowledgement by their numbers.
 const ACKNOWLEDGED: [&str; 5] = ["gap", "accept", "release", "reject", "renew"];
 
+/// Counted since the start, for Prometheus.
+#[derive(Debug, Default)]
+pub struct ShareCounters {
+    /// ShareFetch requests.
+    pub fetches: Counter,
+    /// ShareFetch requests that were refused.
+    pub failed_fetches: Counter,
+    /// ShareAcknowledge requests.
+    pub acknowledges: Counter,
+    /// ShareAcknowledge requests that were refused.
+    pub failed_acknowledges: Counter,
+    /// By type of acknowledgement.
+    pub acknowledged: [Counter; 5],
+    /// Records that members acquired.
+    pub acquired_records: Counter,
+    /// Records that members kept for too long.
+    pub expired_locks: Counter,
+    /// Sessions that ended because another client needed one and there were too many.
+    pub sessions_replaced: Counter,
+    /// Records written to dead-letter topics.
+    pub dead_letters: Counter,
+    /// Records that could not be written to a dead-letter topic.
+    pub lost_dead_letters: Counter,
+}
+
+/// What there is now, for Prometheus.
+#[derive(Debug)]
+pub(super) struct ShareCounts {
+    sessions: usize,
+    session_partitions: usize,
+    pub(super) partitions: usize,
+    /// Offsets that members have.
+    acquired: i64,
+    /// Offsets that wait for their dead letters.
+    archiving: i64,
+}
+
 impl ShareService {
+    pub(super) fn counts(&self) -> ShareCounts {
+        let (sessions, session_partitions) = self.sessions.counts();
+        let live = self.partitions.all();
+        ShareCounts {
+            sessions,
+            session_partitions,
+            partitions: live.len(),
+            acquired: live.iter().map(|live| live.acquired()).sum(),
+            archiving: live.iter().map(|live| live.archiving()).sum(),
+        }
+    }
+
     /// The metrics of this broker's share-partitions and sessions.
     pub fn page(&self) -> String {
         let mut page = String::new();

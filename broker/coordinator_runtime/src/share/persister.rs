@@ -1,14 +1,16 @@
 //! Sends requests to the share coordinator of a share-partition, here or on another broker. The first request creates the topic
 //! `__share_group_state`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_coordinator::share_state::{Command, ReadState, ShareKey, StateBatch};
-use ottla_link::Decided;
 use ottla_link::log_limit::LogLimit;
+use ottla_link::{ControllerClient, Decided};
 use ottla_metadata::internal_topics::SHARE_GROUP_STATE;
 use ottla_partitions::ReplicaManager;
 use ottla_proto::controller as proto;
+use ottla_security::turns::{Asker, Turn, Turns};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{
     DeleteShareGroupStateRequest, InitializeShareGroupStateRequest, ReadShareGroupStateRequest,
@@ -18,13 +20,16 @@ use ottla_wire::messages::{
     write_share_group_state_request as write,
 };
 use ottla_wire::text::Text;
+use tokio::sync::AcquireError;
 use tokio::time::Instant;
 
-use super::{Refused, ShareService};
+use super::coordinators::ShareCoordinators;
+use super::{Refused, ShareFoundation};
+use crate::caller::Caller;
 use crate::peers::{Peers, PeersError};
 
 /// How long one share coordinator may take to answer.
-pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long another one is looked for, while nobody coordinates or the one asked is not (yet) it.
 const SEARCH_MAX: Duration = Duration::from_secs(20);
 /// Between two attempts.
@@ -35,6 +40,13 @@ const CREATION_PATIENCE: Duration = Duration::from_secs(5);
 const CREATION_PAUSE: Duration = Duration::from_millis(500);
 /// After the controller has refused the topic, it is asked again after so long.
 const REFUSED_PAUSE: Duration = Duration::from_secs(2);
+/// A record of the share coordinator in its log, without the group's id and the batches.
+const STATE_RECORD_BYTES: usize = 128;
+
+/// Share-partitions whose states are loaded, initialized or deleted at the same time. They leave most connections to the acknowledgements.
+const LOADS_MAX: usize = 128;
+/// And those of one client. For loads, that is an address.
+const LOADS_PER_CLIENT_MAX: usize = 32;
 
 /// One question: a command, or `None` for what is known.
 struct Question<'a> {
@@ -44,7 +56,38 @@ struct Question<'a> {
     owner: Option<&'a Text>,
 }
 
-impl ShareService {
+/// See the module.
+pub(super) struct Persister {
+    here: Arc<ShareCoordinators>,
+    /// Share coordinators on other brokers.
+    elsewhere: Peers,
+    /// For the requests that load, initialize or delete share-partitions.
+    turns: Turns,
+    /// Held while the topic of share states is created. It says when the controller last refused the topic.
+    creation: tokio::sync::Mutex<Option<Instant>>,
+    state_topic: proto::NewTopic,
+    controller: ControllerClient,
+    replicas: Arc<ReplicaManager>,
+}
+
+impl Persister {
+    pub(super) fn new(foundation: &ShareFoundation, here: &Arc<ShareCoordinators>) -> Self {
+        Self {
+            here: Arc::clone(here),
+            elsewhere: Peers::new("ottla-share", ANSWER_TIMEOUT),
+            turns: Turns::new(LOADS_MAX, LOADS_PER_CLIENT_MAX),
+            creation: tokio::sync::Mutex::default(),
+            state_topic: foundation.state_topic.clone(),
+            controller: foundation.controller.clone(),
+            replicas: Arc::clone(&foundation.replicas),
+        }
+    }
+
+    /// Waits for a client's turn to load, initialize or delete a share-partition. Nobody closes the semaphores, so this does not fail.
+    pub(super) async fn turn(&self, asker: &Asker) -> Result<Turn, AcquireError> {
+        self.turns.take(asker).await
+    }
+
     /// Has a command carried out by the share coordinator; tries again while it is being looked for.
     pub(super) async fn persist(
         &self,
@@ -55,15 +98,37 @@ impl ShareService {
         self.ask(&Question { key, command: Some(command), owner }).await
     }
 
+    /// As `persist`, for a client: it waits until the client is within its rate, and counts the record for it.
+    pub(super) async fn persist_for(
+        &self,
+        caller: &Caller,
+        key: &ShareKey,
+        command: &Command,
+    ) -> Result<(), Refused> {
+        let batches =
+            if let Command::Write { batches, .. } = command { size_of_val(&batches[..]) } else { 0 };
+        caller.wait().await;
+        caller.count(STATE_RECORD_BYTES + key.group_id.len() + batches);
+        let owner = caller.owner().map(|owner| owner.name());
+        // One request can initialize or delete thousands of states, so clients take turns. A client that waits for its rate has none.
+        let _turn = if matches!(command, Command::Write { .. }) {
+            None
+        } else {
+            let asker = Asker::new(owner.as_deref().unwrap_or_default(), "");
+            Some(self.turn(&asker).await)
+        };
+        self.persist(key, command, owner.as_ref()).await.map(drop)
+    }
+
     /// What the share coordinator knows of a share-partition.
-    pub async fn summary(&self, key: &ShareKey) -> Result<ReadState, Refused> {
+    pub(super) async fn summary(&self, key: &ShareKey) -> Result<ReadState, Refused> {
         self.ask(&Question { key, command: None, owner: None }).await
     }
 
     async fn ask(&self, question: &Question<'_>) -> Result<ReadState, Refused> {
         let deadline = Instant::now() + SEARCH_MAX;
         loop {
-            let answer = if self.shards.partition_of(&question.key.coordinator_key()).is_some() {
+            let answer = if self.here.partition_of(question.key).is_some() {
                 self.ask_once(question).await
             } else if self.create_state_topic().await {
                 Err(ErrorCode::CoordinatorNotAvailable.into())
@@ -81,8 +146,8 @@ impl ShareService {
     }
 
     async fn ask_once(&self, question: &Question<'_>) -> Result<ReadState, Refused> {
-        let replicas = &self.foundation.replicas;
-        let index = self.shards.partition_of(&question.key.coordinator_key());
+        let replicas = &self.replicas;
+        let index = self.here.partition_of(question.key);
         let index = index.ok_or(ErrorCode::CoordinatorNotAvailable)?;
         let leader = replicas
             .image()
@@ -93,12 +158,12 @@ impl ShareService {
         if leader == replicas.shared().options.broker_id {
             return match question.command {
                 Some(command) => {
-                    Ok(self.state_here(question.key, command, question.owner).await?.unwrap_or_default())
+                    Ok(self.here.submit(question.key, command, question.owner).await?.unwrap_or_default())
                 }
-                None => self.summary_here(question.key).await,
+                None => self.here.summary(question.key).await,
             };
         }
-        let asked = Asked { coordinators: &self.coordinators, replicas, leader };
+        let asked = Asked { coordinators: &self.elsewhere, replicas, leader };
         asked.answer(question).await.unwrap_or_else(|error| Err(error.code().into()))
     }
 
@@ -110,9 +175,8 @@ impl ShareService {
             return false;
         }
         *refused_at = None;
-        let command =
-            proto::CreateTopics { validate_only: false, topics: vec![self.foundation.state_topic.clone()] };
-        let refusal = match self.foundation.controller.submit(command, CREATION_PATIENCE).await {
+        let command = proto::CreateTopics { validate_only: false, topics: vec![self.state_topic.clone()] };
+        let refusal = match self.controller.submit(command, CREATION_PATIENCE).await {
             Ok(Decided { reply, .. }) => {
                 // Another broker may have been faster.
                 let is_there = [0, i32::from(ErrorCode::TopicAlreadyExists.code())];

@@ -6,28 +6,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_coordinator::share_partition::session::{Partition as SessionPartition, SessionKey};
-use ottla_coordinator::share_partition::{
-    AcquiredRecords, FetchedBatch, ShareLimits, SharePartition, Wanted,
-};
+use ottla_coordinator::share_partition::{AcquiredRecords, ShareLimits, SharePartition, Wanted};
 use ottla_coordinator::share_state::ShareKey;
 use ottla_link::log_limit::LogLimit;
-use ottla_partitions::read::FetchPartition;
 use ottla_partitions::waiter::{FetchInterest, InterestKind};
-use ottla_partitions::{FetchResult, Isolation, Partition, PartitionTraffic, ReadSlice};
+use ottla_partitions::{Isolation, Partition, PartitionTraffic, ReplicaManager};
 use ottla_security::fetch_budgets::Reader;
 use ottla_wire::error_code::ErrorCode;
-use ottla_wire::records::{Batch, BatchHeader, Batches, ControlRecord, EndTransaction, HEADER_BYTES};
 use ottla_wire::text::Text;
 use tokio::time::Instant;
 
-use super::ShareService;
+use super::batches::{READ_BYTES_MAX, fetched, heads, read};
 use super::live::{Inner, LivePartition};
-use super::settings::GroupSettings;
+use super::live_partitions::LivePartitions;
+use super::settings::{GroupSettings, Settings};
+use super::{ShareCounters, ShareService};
 use crate::caller::Caller;
 use crate::client_memory::ShardMemory;
-
-/// What is read of one partition at a time, in bytes: the batches are looked at here before they are sent.
-pub(super) const READ_BYTES_MAX: usize = 1024 * 1024;
 
 /// A fetch that has found records stops when it has read so many bytes. It may send only a few of them.
 const LOOKED_AT_BYTES_MAX: usize = 16 * READ_BYTES_MAX;
@@ -99,42 +94,18 @@ impl SharePartitionAnswer {
     }
 }
 
-/// A waiting fetch is known to partitions and share-partitions, until it is answered or dropped.
-struct Interested<'a> {
-    service: &'a Arc<ShareService>,
-    group_id: &'a Text,
-    interest: Arc<FetchInterest>,
-    of: Vec<(Arc<LivePartition>, u32)>,
-}
-
-impl Drop for Interested<'_> {
-    fn drop(&mut self) {
-        for (live, slot) in &self.of {
-            live.remove_interest(&self.interest, *slot);
-            live.replica.remove_interest(&self.interest, *slot);
-        }
-        // The session may have ended while this fetch loaded share-partitions: nobody else would drop those.
-        self.service.drop_unused(self.group_id);
-    }
-}
-
 impl ShareService {
     /// Answers after as long a wait as the request allows, when there is nothing to tell. Partitions without anything to
     /// tell are not in the answer. `None`: there is nothing, and the fetch cannot wait, because too many do.
-    pub async fn fetch(self: &Arc<Self>, fetch: &ShareFetch) -> Option<Vec<SharePartitionAnswer>> {
+    pub async fn fetch(&self, fetch: &ShareFetch) -> Option<Vec<SharePartitionAnswer>> {
         let deadline = Instant::now() + fetch.wait;
-        let mut interested = Interested {
-            service: self,
-            group_id: &fetch.group_id,
-            interest: FetchInterest::new(InterestKind::Consumer),
-            of: Vec::new(),
-        };
+        let mut fetching = Fetching::new(self, fetch);
         let mut found: Vec<SharePartitionAnswer> = Vec::new();
         let session = SessionKey { group_id: fetch.group_id.clone(), member_id: fetch.member_id.clone() };
         let mut wait = fetch.reader.wait_for(fetch.partitions.len());
         loop {
             // Each lock keeps the member's id, so all of them share the session's copy.
-            let Some((member_id, owner)) = self.sessions.lock().member_and_owner(&session) else {
+            let Some((member_id, owner)) = self.sessions.member_and_owner(&session) else {
                 return Some(found); // Who waits after that would get records that nobody takes back.
             };
             let address = ShardMemory::address_of(owner.rsplit('@').next());
@@ -142,34 +113,68 @@ impl ShareService {
             if fetch.bytes_min <= 1
                 || wait.is_none()
                 || Instant::now() >= deadline
-                || self.has_enough(fetch, address)
+                || fetching.has_enough(address)
             {
-                self.look(fetch, &member_id, address, &mut found);
+                fetching.look(&member_id, address, &mut found);
             }
             if !found.is_empty() || Instant::now() >= deadline {
                 return Some(found);
             }
             let next_look =
                 wait.as_mut()?.next_look(if fetch.bytes_min > 1 { fetch.partitions.len() } else { 0 });
-            if interested.of.is_empty() && !fetch.partitions.is_empty() {
-                self.register(fetch, &mut interested);
-                if !interested.of.is_empty() {
+            if fetching.registered.is_empty() && !fetch.partitions.is_empty() {
+                fetching.register();
+                if !fetching.registered.is_empty() {
                     continue; // What came before that has to be seen.
                 }
             }
-            if !interested.interest.woken_between(next_look, deadline).await {
+            if !fetching.interest.woken_between(next_look, deadline).await {
                 return Some(found);
             }
         }
     }
+}
+
+/// One fetch, until it is answered or dropped.
+struct Fetching<'a> {
+    fetch: &'a ShareFetch,
+    partitions: &'a Arc<LivePartitions>,
+    replicas: &'a ReplicaManager,
+    settings: &'a Settings,
+    counters: &'a ShareCounters,
+    interest: Arc<FetchInterest>,
+    /// These share-partitions and their replicas wake the fetch while it waits.
+    registered: Vec<(Arc<LivePartition>, u32)>,
+}
+
+impl Drop for Fetching<'_> {
+    fn drop(&mut self) {
+        for (live, slot) in &self.registered {
+            live.remove_interest(&self.interest, *slot);
+            live.replica.remove_interest(&self.interest, *slot);
+        }
+        // The session may have ended while this fetch loaded share-partitions: nobody else would drop those.
+        self.partitions.drop_unused(&self.fetch.group_id);
+    }
+}
+
+impl<'a> Fetching<'a> {
+    fn new(service: &'a ShareService, fetch: &'a ShareFetch) -> Self {
+        let ShareService { partitions, replicas, settings, counters, .. } = service;
+        let interest = FetchInterest::new(InterestKind::Consumer);
+        Self { fetch, partitions, replicas, settings, counters, interest, registered: Vec::new() }
+    }
 
     /// Whether there are as many bytes as are asked for, or something else that the member is to hear.
-    fn has_enough(self: &Arc<Self>, fetch: &ShareFetch, address: Option<IpAddr>) -> bool {
-        let settings = self.settings(&fetch.group_id);
+    fn has_enough(&self, address: Option<IpAddr>) -> bool {
+        let fetch = self.fetch;
+        let settings = self.settings.of(&fetch.group_id);
         let mut bytes = 0;
         for partition in &fetch.partitions {
             let Ok((replica, leader_epoch)) = self.led(*partition) else { return true };
-            let Some(live) = self.live(&key_of(fetch, *partition), &replica, leader_epoch, address) else {
+            let Some(live) =
+                self.partitions.get_or_load(&key_of(fetch, *partition), &replica, leader_epoch, address)
+            else {
                 continue;
             };
             let inner = live.lock();
@@ -188,16 +193,18 @@ impl ShareService {
         bytes >= fetch.bytes_min
     }
 
-    fn register(self: &Arc<Self>, fetch: &ShareFetch, interested: &mut Interested<'_>) {
+    fn register(&mut self) {
+        let fetch = self.fetch;
         for (slot, partition) in (0..).zip(&fetch.partitions) {
             let key = key_of(fetch, *partition);
             let Some(replica) = self.led(*partition).ok().map(|(replica, _)| replica) else { continue };
-            let Some(live) = self.known(&key).filter(|live| Arc::ptr_eq(&live.replica, &replica)) else {
+            let Some(live) = self.partitions.known(&key).filter(|live| Arc::ptr_eq(&live.replica, &replica))
+            else {
                 continue;
             };
-            live.add_interest(&interested.interest, slot);
-            replica.add_interest(&interested.interest, slot);
-            interested.of.push((live, slot));
+            live.add_interest(&self.interest, slot);
+            replica.add_interest(&self.interest, slot);
+            self.registered.push((live, slot));
         }
     }
 
@@ -207,12 +214,11 @@ impl ShareService {
         (topic_id, index): SessionPartition,
     ) -> Result<(Arc<Partition>, i32), Box<SharePartitionAnswer>> {
         let refused = |error| Box::new(SharePartitionAnswer::refused((topic_id, index), error));
-        let image = self.foundation.replicas.image();
+        let image = self.replicas.image();
         let known = image.topic_by_id(topic_id.into()).ok_or_else(|| refused(ErrorCode::UnknownTopicId))?;
         let known = usize::try_from(index).ok().and_then(|index| known.partitions.get(index));
         let known = known.ok_or_else(|| refused(ErrorCode::UnknownTopicOrPartition))?;
         let replica = self
-            .foundation
             .replicas
             .topic_by_id(topic_id)
             .and_then(|topic| topic.partition(index).ok())
@@ -232,14 +238,9 @@ impl ShareService {
     }
 
     /// One look at every partition, as far as there is room.
-    fn look(
-        self: &Arc<Self>,
-        fetch: &ShareFetch,
-        member_id: &Text,
-        address: Option<IpAddr>,
-        found: &mut Vec<SharePartitionAnswer>,
-    ) {
-        let settings = self.settings(&fetch.group_id);
+    fn look(&self, member_id: &Text, address: Option<IpAddr>, found: &mut Vec<SharePartitionAnswer>) {
+        let fetch = self.fetch;
+        let settings = self.settings.of(&fetch.group_id);
         let mut records_left = fetch.wanted.records_max;
         let mut bytes_left = fetch.bytes_max;
         let mut files_left = fetch.reader.files_left();
@@ -259,11 +260,13 @@ impl ShareService {
                     continue;
                 }
             };
-            let Some(live) = self.live(&key_of(fetch, *partition), &replica, leader_epoch, address) else {
+            let Some(live) =
+                self.partitions.get_or_load(&key_of(fetch, *partition), &replica, leader_epoch, address)
+            else {
                 continue;
             };
             let wanted = Wanted { records_max: records_left, ..fetch.wanted };
-            let answer = self.look_at(member_id, &fetch.caller, &live, settings, wanted, bytes_left);
+            let answer = self.look_at(member_id, &live, settings, wanted, bytes_left);
             let Some(answer) = answer else { continue };
             records_left -= answer.acquired.iter().map(|part| part.last - part.first + 1).sum::<i64>();
             bytes_left =
@@ -275,9 +278,8 @@ impl ShareService {
     }
 
     fn look_at(
-        self: &Arc<Self>,
+        &self,
         member_id: &Text,
-        caller: &Caller,
         live: &Arc<LivePartition>,
         settings: GroupSettings,
         wanted: Wanted,
@@ -287,7 +289,7 @@ impl ShareService {
         let mut inner = live.lock();
         if let Some(error) = inner.ended {
             drop(inner);
-            self.give_up(live, error);
+            self.partitions.give_up(live, error);
             // Nobody coordinates now, or a newer state is to be read: the next look does.
             let passes = matches!(error, ErrorCode::CoordinatorNotAvailable | ErrorCode::FencedStateEpoch);
             return (!passes).then(|| SharePartitionAnswer::refused(partition, error));
@@ -301,19 +303,19 @@ impl ShareService {
         } else {
             ShareLimits { record_locks: 0, ..settings.limits }
         });
-        let expired = machine.expire_locks(self.clock.monotonic_ms());
+        let expired = machine.expire_locks(self.partitions.now_ms());
         let answer = self.acquire(member_id, live, machine, settings.isolation, wanted, bytes_max);
         inner.weigh();
         let has_acquired = answer.as_ref().is_some_and(|answer| !answer.acquired.is_empty());
         if has_acquired {
-            inner.caller = caller.clone();
+            inner.caller = self.fetch.caller.clone();
         }
         drop(inner);
         if expired {
-            self.save(live);
+            self.partitions.save(live);
         }
         if has_acquired {
-            self.lock_taken.notify_one();
+            self.partitions.note_lock();
         }
         answer
     }
@@ -360,7 +362,7 @@ impl ShareService {
             }
         };
         let fetched = fetched(&batches, &result);
-        let now_ms = self.clock.monotonic_ms();
+        let now_ms = self.partitions.now_ms();
         let acquired = machine.acquire(now_ms, member_id, offset, &fetched, wanted);
         let (first, last) = (acquired.first()?.first, acquired.last()?.last);
         let records = acquired.iter().map(|part| usize::try_from(part.last - part.first + 1).unwrap_or(0));
@@ -391,71 +393,4 @@ impl ShareService {
 
 fn key_of(fetch: &ShareFetch, (topic_id, partition): SessionPartition) -> ShareKey {
     ShareKey { group_id: fetch.group_id.clone(), topic_id, partition }
-}
-
-pub(super) fn read(replica: &Partition, offset: i64, isolation: Isolation, bytes_max: usize) -> FetchResult {
-    replica.fetch(&FetchPartition {
-        offset,
-        bytes_max: bytes_max.min(READ_BYTES_MAX),
-        current_leader_epoch: -1,
-        last_fetched_epoch: -1,
-        log_start_offset: -1,
-        isolation,
-        replica: None,
-        is_eligible: false,
-        allow_follower: false,
-        preferred_read_replica: -1,
-        at_least_one_batch: true,
-    })
-}
-
-/// What a share group needs to know of a batch.
-struct Head {
-    header: BatchHeader,
-    is_abort: bool,
-}
-
-/// Of a batch that is larger than [`READ_BYTES_MAX`], this reads only the header. Such a batch comes alone, and is no marker.
-fn heads(slice: &ReadSlice) -> std::io::Result<Vec<Head>> {
-    if slice.length > READ_BYTES_MAX {
-        let bytes = ReadSlice { length: HEADER_BYTES, ..slice.clone() }.to_bytes()?;
-        let header = BatchHeader::parse(&bytes).map_err(std::io::Error::other)?;
-        return Ok(vec![Head { header, is_abort: false }]);
-    }
-    let head =
-        |batch: Batch| Head { header: batch.header, is_abort: batch.header.is_control() && is_abort(&batch) };
-    Ok(Batches::new(slice.to_bytes()?).map_while(Result::ok).map(head).collect())
-}
-
-/// The batches as the machine sees them. Of aborted transactions, known with read committed, nobody gets anything.
-fn fetched(batches: &[Head], result: &FetchResult) -> Vec<FetchedBatch> {
-    let mut aborted = result.aborted.clone().unwrap_or_default();
-    aborted.sort_by_key(|(_, first_offset)| std::cmp::Reverse(*first_offset));
-    let mut open = std::collections::BTreeSet::new();
-    let mut fetched = Vec::with_capacity(batches.len());
-    for batch in batches {
-        let header = &batch.header;
-        while aborted.last().is_some_and(|(_, first_offset)| *first_offset <= header.last_offset()) {
-            open.extend(aborted.pop().map(|(producer_id, _)| producer_id));
-        }
-        if batch.is_abort {
-            open.remove(&header.producer_id);
-        }
-        let is_aborted = header.is_transactional() && open.contains(&header.producer_id);
-        fetched.push(FetchedBatch {
-            first: header.base_offset,
-            last: header.last_offset(),
-            is_void: header.is_control() || is_aborted,
-        });
-    }
-    fetched
-}
-
-fn is_abort(batch: &Batch) -> bool {
-    let Ok(mut records) = batch.records() else { return false };
-    let Some(Ok(record)) = records.next() else { return false };
-    matches!(
-        ControlRecord::parse(&record),
-        Ok(ControlRecord::EndTransaction { end: EndTransaction::Abort, .. })
-    )
 }

@@ -1,17 +1,22 @@
 //! The share sessions of this broker, and what happens when they end.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use ottla_coordinator::share_partition::session::{Partition, SessionFetch, SessionFetched, SessionKey};
+use ottla_coordinator::share_partition::session::{
+    Partition, SessionFetch, SessionFetched, SessionKey, ShareSessions,
+};
 use ottla_wire::error_code::ErrorCode;
+use ottla_wire::text::Text;
+use parking_lot::Mutex;
 
-use super::ShareService;
+use super::ShareCounters;
+use super::live_partitions::LivePartitions;
 
 /// A client's connection as far as share sessions go: when it breaks, they end.
 pub struct ShareConnection {
     id: u64,
-    service: Arc<ShareService>,
+    sessions: Arc<Sessions>,
 }
 
 impl std::fmt::Debug for ShareConnection {
@@ -29,52 +34,80 @@ impl ShareConnection {
 
 impl Drop for ShareConnection {
     fn drop(&mut self) {
-        let ended = self.service.sessions.lock().remove_connection(self.id);
+        let ended = self.sessions.open.lock().remove_connection(self.id);
         for key in ended {
             tracing::debug!(
                 group = &*key.group_id,
                 member = &*key.member_id,
                 "the connection of a share session was closed"
             );
-            self.service.session_ended(&key);
+            self.sessions.ended(&key);
         }
     }
 }
 
-impl ShareService {
+/// The share sessions of this broker. When one ends, the records of its member go to others.
+pub struct Sessions {
+    open: Arc<Mutex<ShareSessions>>,
+    /// The id of the next connection.
+    connections: AtomicU64,
+    partitions: Arc<LivePartitions>,
+    counters: Arc<ShareCounters>,
+}
+
+impl Sessions {
+    pub(super) fn new(
+        open: Arc<Mutex<ShareSessions>>,
+        partitions: &Arc<LivePartitions>,
+        counters: &Arc<ShareCounters>,
+    ) -> Self {
+        Self {
+            open,
+            connections: AtomicU64::new(1),
+            partitions: Arc::clone(partitions),
+            counters: Arc::clone(counters),
+        }
+    }
+
     /// A connection that has asked for the first time.
     pub fn connected(self: &Arc<Self>) -> ShareConnection {
-        ShareConnection { id: self.connections.fetch_add(1, Ordering::Relaxed), service: Arc::clone(self) }
+        ShareConnection { id: self.connections.fetch_add(1, Ordering::Relaxed), sessions: Arc::clone(self) }
     }
 
     /// Starts or continues a session, and returns the partitions to check.
-    pub fn session_fetch(
-        self: &Arc<Self>,
-        key: &SessionKey,
-        fetch: SessionFetch<'_>,
-    ) -> Result<Vec<Partition>, ErrorCode> {
-        let SessionFetched { partitions, ended } = self.sessions.lock().fetch(key, fetch)?;
+    pub fn fetch(&self, key: &SessionKey, fetch: SessionFetch<'_>) -> Result<Vec<Partition>, ErrorCode> {
+        let SessionFetched { partitions, ended } = self.open.lock().fetch(key, fetch)?;
         if let Some(ended) = ended {
             self.counters.sessions_replaced.add(1);
-            self.session_ended(&ended);
+            self.ended(&ended);
         }
         Ok(partitions)
     }
 
     /// A ShareAcknowledge of a session.
-    pub fn session_acknowledge(&self, key: &SessionKey, epoch: i32) -> Result<(), ErrorCode> {
-        self.sessions.lock().acknowledge(key, epoch)
+    pub fn acknowledge(&self, key: &SessionKey, epoch: i32) -> Result<(), ErrorCode> {
+        self.open.lock().acknowledge(key, epoch)
     }
 
     /// The member ends its session.
-    pub fn end_session(self: &Arc<Self>, key: &SessionKey) {
-        if self.sessions.lock().remove(key).is_some() {
-            self.session_ended(key);
+    pub fn end(&self, key: &SessionKey) {
+        if self.open.lock().remove(key).is_some() {
+            self.ended(key);
         }
     }
 
-    fn session_ended(self: &Arc<Self>, key: &SessionKey) {
-        self.release(&key.group_id, &key.member_id);
-        self.drop_unused(&key.group_id);
+    /// The session's copy of its member's id, and the client that owns it. `None`: the session has ended.
+    pub(super) fn member_and_owner(&self, key: &SessionKey) -> Option<(Text, Arc<str>)> {
+        self.open.lock().member_and_owner(key)
+    }
+
+    /// How many sessions there are, and how many partitions they have.
+    pub(super) fn counts(&self) -> (usize, usize) {
+        self.open.lock().counts()
+    }
+
+    fn ended(&self, key: &SessionKey) {
+        self.partitions.release(&key.group_id, &key.member_id);
+        self.partitions.drop_unused(&key.group_id);
     }
 }

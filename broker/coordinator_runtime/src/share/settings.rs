@@ -1,13 +1,14 @@
 //! The settings of a share group: its own, or the defaults of the node.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use ottla_coordinator::share_partition::ShareLimits;
 use ottla_metadata::features::SHARE_VERSION;
 use ottla_metadata::image::MetadataImage;
 use ottla_proto::metadata::ResourceType;
 
-use ottla_partitions::Isolation;
+use ottla_partitions::{Isolation, ReplicaManager};
 
 /// Where a group begins to read a partition (`share.auto.offset.reset`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,8 +51,25 @@ fn text_of<'a>(image: &'a MetadataImage, group_id: &str, name: &str) -> &'a str 
     configs.and_then(|configs| configs.get(name)).map_or("", |value| value.trim())
 }
 
-/// A group's settings as the cluster has them now.
-pub(super) fn of(image: &MetadataImage, group_id: &str, limits: ShareLimits) -> GroupSettings {
+/// Looks up the settings of groups.
+#[derive(Clone)]
+pub(super) struct Settings {
+    replicas: Arc<ReplicaManager>,
+    defaults: ShareLimits,
+}
+
+impl Settings {
+    pub(super) fn new(replicas: &Arc<ReplicaManager>, defaults: ShareLimits) -> Self {
+        Self { replicas: Arc::clone(replicas), defaults }
+    }
+
+    /// A group's settings as the cluster has them now.
+    pub(super) fn of(&self, group_id: &str) -> GroupSettings {
+        of(&self.replicas.image(), group_id, self.defaults)
+    }
+}
+
+fn of(image: &MetadataImage, group_id: &str, limits: ShareLimits) -> GroupSettings {
     let nothing = BTreeMap::new();
     let configs = image.config(ResourceType::Group, group_id).unwrap_or(&nothing);
     let text = |name: &str| configs.get(name).map(|value| value.trim());

@@ -10,12 +10,13 @@ use std::time::Duration;
 use ottla_coordinator::group::{Append, CoordinatorRecord, Now, RequestToken, Ticket};
 use ottla_coordinator::share_state::{Command, ReadState, ShareKey, ShareStates};
 use ottla_link::log_limit::LogLimit;
+use ottla_metadata::image::MetadataImage;
 use ottla_partitions::{Partition, ReplicaManager, Waiter};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::records::{BatchHeader, Record};
 use ottla_wire::text::Text;
 
-use super::{Refused, ShareOptions, is_partition};
+use super::{Refused, ShareOptions};
 use crate::client_memory::{ClientMemory, ShardMemory};
 use crate::log::{Found, Machine, found};
 use crate::shard::{self, Beside, Coordinator, Regularly, Shard};
@@ -135,6 +136,13 @@ impl StateCoordinator {
             self.append(records, Pending { is_upkeep: true, ..Pending::default() }, effects);
         }
     }
+}
+
+/// Whether there is such a partition.
+pub(super) fn is_partition(image: &MetadataImage, key: &ShareKey) -> bool {
+    let topic = image.topic_by_id(key.topic_id.into());
+    let index = usize::try_from(key.partition).ok();
+    topic.zip(index).is_some_and(|(topic, index)| index < topic.partitions.len())
 }
 
 fn late() -> Refused {

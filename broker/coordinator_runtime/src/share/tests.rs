@@ -10,7 +10,10 @@ use ottla_partitions::Partition;
 use ottla_security::turns::Asker;
 use ottla_test_images::{TOPIC, image};
 
+use super::states::StateCoordinator;
 use super::*;
+use crate::client_memory::ClientMemory;
+use crate::shard::Shard;
 use crate::test_replicas::led;
 
 /// A wait for something that happens at once, unless the machine is busy.
@@ -182,7 +185,7 @@ async fn a_fetch_ends_with_its_session_and_leaves_no_share_partitions_behind() {
         connection: 1,
         owner: "a",
     };
-    service.session_fetch(&key, begin).unwrap();
+    service.sessions.fetch(&key, begin).unwrap();
     let waiting = tokio::spawn({
         let (service, fetch) = (Arc::clone(&service), fetch(PATIENCE * 100));
         async move { service.fetch(&fetch).await.unwrap().len() }
@@ -192,7 +195,7 @@ async fn a_fetch_ends_with_its_session_and_leaves_no_share_partitions_behind() {
     }
     assert!(service.fetch(&fetch(Duration::ZERO)).await.unwrap().is_empty());
     assert_eq!(service.counts().partitions, 1, "the session goes on");
-    service.end_session(&key);
+    service.sessions.end(&key);
     assert_eq!(tokio::time::timeout(PATIENCE, waiting).await.unwrap().unwrap(), 0);
     assert_eq!(service.counts().partitions, 0);
     service.fetch(&fetch(Duration::ZERO)).await;
@@ -242,7 +245,7 @@ async fn a_client_initializes_only_a_few_share_partitions_at_a_time() {
         });
     }
     let has_turn = async |user: &str| {
-        tokio::time::timeout(Duration::from_millis(10), service.load_turns.take(&Asker::new(user, "")))
+        tokio::time::timeout(Duration::from_millis(10), service.persister.turn(&Asker::new(user, "")))
             .await
             .is_ok()
     };
