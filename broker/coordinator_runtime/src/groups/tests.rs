@@ -1,6 +1,5 @@
 //! One partition with its own log: what clients and the state machine learn about late and failed appends.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use ottla_coordinator::group::{
@@ -14,11 +13,12 @@ use ottla_proto::metadata::{ConfigRecord, MetadataRecord, ResourceType};
 use ottla_test_images::{TOPIC, image};
 
 use super::*;
-use crate::caller::Account;
-use crate::test_replicas::led;
+use crate::test_replicas::{led, user};
 
 /// A wait for something that happens at once, unless the machine is busy.
 const PATIENCE: Duration = Duration::from_secs(20);
+/// A user is overdrawn once more than this is written for it.
+const USER_BYTES_MAX: usize = 1_000_000;
 
 fn unlimited() -> Arc<ClientMemory<Owner>> {
     ClientMemory::new("offsets", usize::MAX)
@@ -318,44 +318,18 @@ async fn too_small_an_isr_does_not_keep_a_group_from_being_read() {
     node.eventually(|machine| committed(machine) == Some(7)).await;
 }
 
-/// A client that is overdrawn once a megabyte is written for it.
-#[derive(Debug)]
-struct User(Owner, AtomicUsize);
-
-impl Account for User {
-    fn owner(&self) -> &Owner {
-        &self.0
-    }
-
-    fn count(&self, bytes: usize) {
-        self.1.fetch_add(bytes, Ordering::Relaxed);
-    }
-
-    fn pause_ms(&self) -> i32 {
-        0
-    }
-
-    fn is_overdrawn(&self) -> bool {
-        self.1.load(Ordering::Relaxed) > 1_000_000
-    }
-}
-
-fn user(name: &str) -> Caller {
-    Caller::new(User(Owner::new(&name.into(), "10.0.0.1"), AtomicUsize::new(0)))
-}
-
 #[tokio::test]
 async fn a_user_who_has_used_up_its_memory_for_offsets_keeps_nobody_else_out() {
     let memory = ClientMemory::new("offsets", 200_000);
     let node = Node::with_offsets_memory(&memory).await;
     node.replicas.apply_image(&image(1, 1, 1, (5, 1), &[1]), None);
-    let (eve, mut groups) = (user("eve"), 0);
+    let (eve, mut groups) = (user("eve", USER_BYTES_MAX).0, 0);
     while node.commit_as(&eve, &format!("e{groups}"), 1, None).await == ErrorCode::None {
         groups += 1;
     }
     assert!((20..25).contains(&groups), "{groups}");
     assert_eq!(node.commit_as(&eve, "e0", 2, None).await, ErrorCode::None);
-    assert_eq!(node.commit_as(&user("bob"), "b", 1, None).await, ErrorCode::None);
+    assert_eq!(node.commit_as(&user("bob", USER_BYTES_MAX).0, "b", 1, None).await, ErrorCode::None);
     let needed = node.shard.query(|machine| Ok(machine.durable().memory_bytes()));
     assert_eq!(needed, Ok(memory.needed_and_max().0));
     node.shard.resign();
@@ -404,7 +378,7 @@ async fn offsets_count_before_they_are_committed() {
 async fn what_is_written_counts_for_the_client_until_it_is_refused() {
     let node = Node::start().await;
     node.replicas.apply_image(&image(1, 1, 1, (5, 1), &[1]), None);
-    let (eve, group_id) = (user("eve"), "g".repeat(8_000));
+    let (eve, group_id) = (user("eve", USER_BYTES_MAX).0, "g".repeat(8_000));
     eve.count(995_000);
     assert_eq!(node.commit_as(&eve, &group_id, 1, None).await, ErrorCode::None);
     let refused = node.shard.submit(&eve, DeleteGroup { group_id: "g".into() }.into()).unwrap_err();

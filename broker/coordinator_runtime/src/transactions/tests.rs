@@ -1,7 +1,7 @@
-//! A coordinator with its own log and real markers: whom its work counts for, and who waits for whom.
+//! Tests a coordinator with its own log and real markers: which client pays for its writes, and that one client does not delay others.
 
 use std::ops::Range;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ottla_coordinator::group::{CoordinatorRecord, Now, TopicPartition};
@@ -15,10 +15,9 @@ use ottla_test_images::{TOPIC, image, partition_record};
 
 use super::markers::EMPTY_MARKER_BYTES;
 use super::*;
-use crate::caller::{Account, Owner};
 use crate::groups::GroupOptions;
 use crate::log::encode;
-use crate::test_replicas::led;
+use crate::test_replicas::{led, user};
 
 /// A wait for something that happens at once, unless the machine is busy.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -26,32 +25,8 @@ const PATIENCE: Duration = Duration::from_secs(20);
 const STUCK: i32 = 0;
 /// The coordinator's partition. Those after it are for transactions.
 const LOG: i32 = 1;
-
-#[derive(Debug)]
-struct User(Owner, Arc<AtomicUsize>);
-
-impl Account for User {
-    fn owner(&self) -> &Owner {
-        &self.0
-    }
-
-    fn count(&self, bytes: usize) {
-        self.1.fetch_add(bytes, Ordering::Relaxed);
-    }
-
-    fn pause_ms(&self) -> i32 {
-        0
-    }
-
-    fn is_overdrawn(&self) -> bool {
-        self.1.load(Ordering::Relaxed) > 100_000
-    }
-}
-
-fn user(name: &str) -> (Caller, Arc<AtomicUsize>) {
-    let counted = Arc::new(AtomicUsize::new(0));
-    (Caller::new(User(Owner::new(&name.into(), "10.0.0.1"), Arc::clone(&counted))), counted)
-}
+/// A user is overdrawn once more than this is written for it.
+const USER_BYTES_MAX: usize = 100_000;
 
 async fn eventually(holds: impl Fn() -> bool) {
     let waiting = async {
@@ -168,7 +143,7 @@ impl Node {
 
 #[tokio::test]
 async fn markers_of_a_timeout_count_for_the_owner_unless_they_follow_records() {
-    let (node, (eve, counted)) = (Node::start().await, user("eve"));
+    let (node, (eve, counted)) = (Node::start().await, user("eve", USER_BYTES_MAX));
     node.init(&eve, 7).await;
     counted.store(0, Ordering::Relaxed);
     assert_eq!(node.add(7, 2..5).await, ErrorCode::None);
@@ -182,7 +157,8 @@ async fn markers_of_a_timeout_count_for_the_owner_unless_they_follow_records() {
 
 #[tokio::test]
 async fn long_lists_of_partitions_that_brokers_add_count_for_the_owner() {
-    let (node, (eve, _), (bob, of_bob)) = (Node::start().await, user("eve"), user("bob"));
+    let (node, (eve, _), (bob, of_bob)) =
+        (Node::start().await, user("eve", USER_BYTES_MAX), user("bob", USER_BYTES_MAX));
     node.init(&eve, 7).await;
     node.init(&bob, 8).await;
     // Each of these writes 40 KB.
@@ -199,7 +175,8 @@ async fn long_lists_of_partitions_that_brokers_add_count_for_the_owner() {
 
 #[tokio::test]
 async fn a_stuck_partition_holds_up_neither_other_clients_nor_the_other_transactions_of_its_own() {
-    let (node, (eve, _), (bob, _)) = (Node::start().await, user("eve"), user("bob"));
+    let (node, (eve, _), (bob, _)) =
+        (Node::start().await, user("eve", USER_BYTES_MAX), user("bob", USER_BYTES_MAX));
     let in_progress = || node.replicas.by_name(TOPIC, STUCK).unwrap().active_producers().unwrap().len();
     node.abort_in(&eve, 7, STUCK).await;
     eventually(|| in_progress() == 1).await;
