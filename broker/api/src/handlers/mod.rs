@@ -1,6 +1,6 @@
 //! Turns a frame into its answer: the table of all APIs that this broker supports, and the types that handlers use.
 //!
-//! Each Kafka API has its own file here with the same name. The handlers are called in the order in which the requests of a
+//! Each Kafka API has its own file or folder here with the same name. The handlers are called in the order in which the requests of a
 //! connection arrive. A handler answers immediately or returns a future. APIs that are not in the table in `dispatcher.rs` are not
 //! advertised.
 
@@ -73,7 +73,6 @@ mod offset_delete;
 mod offset_fetch;
 mod offset_for_leader_epoch;
 mod produce;
-mod produce_transactional;
 mod push_telemetry;
 mod read_share_group_state;
 mod read_share_group_state_summary;

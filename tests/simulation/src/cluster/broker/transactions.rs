@@ -1,5 +1,5 @@
 //! The transactions in the partitions of a leader, as in `broker/partitions/src/transactions.rs` and
-//! `broker/api/src/handlers/produce_transactional.rs`: which records need a question to the coordinator first, and markers.
+//! `broker/api/src/handlers/produce/transactional.rs`: which records need a question to the coordinator first, and markers.
 
 use ottla_coordinator::group::Transaction;
 use ottla_coordinator::transaction::verification::{

@@ -15,11 +15,10 @@ use ottla_wire::messages::ProduceRequest;
 use ottla_wire::records::BatchHeader;
 use ottla_wire::text::Text;
 
-use super::authorization::{Access, Operation};
+use super::BY_ID_FROM;
 use crate::context::BrokerContext;
+use crate::handlers::authorization::{Access, Operation};
 
-/// From this version on topics are named by id.
-const BY_ID_FROM: i16 = 13;
 /// From this version on the leader adds its partition to the transaction.
 const ADDS_FROM: i16 = 12;
 /// How often the coordinator is asked again because a marker came between its answer and the append.
