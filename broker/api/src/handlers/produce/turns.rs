@@ -4,16 +4,19 @@
 
 use std::time::{Duration, Instant};
 
+use ottla_coordinator_runtime::caller::Account;
 use ottla_coordinator_runtime::schemas::Patience;
 use ottla_link::control_runtime::aside;
 use ottla_security::memory::Memory;
 use ottla_security::turns::{Asker, Turns};
 use ottla_wire::messages::ProduceResponse;
 use ottla_wire::messages::produce_response::PartitionResponse;
+use tokio::sync::{AcquireError, OwnedSemaphorePermit};
 
 use super::append::{Append, Deferred};
 use crate::context::BrokerContext;
 use crate::handlers::Call;
+use crate::quotas::WriteCharge;
 
 /// Why a client has to send large batches again.
 const TOO_MUCH_WAITS: &str = "too many large batches from this client are waiting to be checked";
@@ -53,15 +56,86 @@ async fn in_turns(
     work: impl Fn(&mut Append, &Deferred) -> PartitionResponse,
 ) -> Duration {
     let mut took = Duration::ZERO;
-    let _first = turns.first_in_queue(asker).await;
+    let mut queue = Queue::new(turns, asker);
     for batch in append.take_deferred() {
-        if let Some(charge) = append.charge_to_wait_for(&batch) {
-            charge.wait_for_room().await;
-        }
-        let _turn = turns.next().await;
+        // Nobody closes the semaphores, so this does not fail.
+        let _turn = queue.next_turn(append.charge_to_wait_for(&batch)).await;
         let began = Instant::now();
         batch.place.put(response, aside(|| work(append, &batch)));
         took += began.elapsed();
     }
     took
+}
+
+/// One request in the queue that all connections of a user at one address share.
+struct Queue<'a> {
+    turns: &'a Turns,
+    asker: &'a Asker,
+    /// The request keeps its place at the front from one turn to the next.
+    first: Option<OwnedSemaphorePermit>,
+}
+
+impl<'a> Queue<'a> {
+    fn new(turns: &'a Turns, asker: &'a Asker) -> Self {
+        Self { turns, asker, first: None }
+    }
+
+    /// Waits until `charge` has room, and for a turn.
+    ///
+    /// The request leaves the queue while it waits for room, because the requests behind it may have nothing to do with that rate. It checks
+    /// again when it is back at the front. Otherwise, all requests that waited would use the same room.
+    async fn next_turn(
+        &mut self,
+        charge: Option<&WriteCharge>,
+    ) -> Result<OwnedSemaphorePermit, AcquireError> {
+        loop {
+            if self.first.is_none() {
+                self.first = Some(self.turns.first_in_queue(self.asker).await?);
+            }
+            let Some(charge) = charge.filter(|charge| charge.is_overdrawn()) else {
+                return self.turns.next().await;
+            };
+            self.first = None;
+            charge.wait_for_room().await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::sync::Arc;
+
+    use futures_util::FutureExt;
+    use ottla_coordinator_runtime::caller::Caller;
+    use ottla_security::Principal;
+    use ottla_wire::api::ApiKey;
+
+    use super::*;
+    use crate::quotas::{QuotaWindows, Quotas};
+
+    #[tokio::test]
+    async fn a_request_that_waits_for_its_rate_does_not_hold_up_the_other_requests_of_its_client() {
+        let call = Call {
+            api_key: ApiKey::Produce,
+            version: 13,
+            correlation_id: 1,
+            client_id: None,
+            request_bytes: 100,
+            principal: Arc::new(Principal::user("eve")),
+            client_host: "10.0.0.1".into(),
+            listener: "clients".into(),
+            caller: Caller::default(),
+        };
+        let charge = WriteCharge::of_batches(&Quotas::new(QuotaWindows::default()), &call);
+        let (turns, asker) = (Turns::default(), Asker::from(&call));
+        let another_has_a_turn = || Queue::new(&turns, &asker).next_turn(None).now_or_never().is_some();
+        let mut queue = Queue::new(&turns, &asker);
+        assert!(queue.next_turn(Some(&charge)).now_or_never().is_some());
+        assert!(!another_has_a_turn(), "within its rate, a request keeps its place");
+        charge.count_batch(1 << 30);
+        let mut waiting = pin!(queue.next_turn(Some(&charge)));
+        assert!(waiting.as_mut().now_or_never().is_none());
+        assert!(another_has_a_turn());
+    }
 }
