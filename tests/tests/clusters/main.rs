@@ -13,6 +13,7 @@ mod late_requests;
 mod metrics;
 mod operator;
 mod processes;
+mod produce;
 mod protocol;
 mod refused_starts;
 mod retention;

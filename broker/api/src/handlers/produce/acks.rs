@@ -57,7 +57,7 @@ impl Acks {
     ) -> Answer {
         let Self { required, timeout, mut open } = self;
         if required == 0 {
-            return if failed { Answer::Close("a write with acks=0 failed".into()) } else { Answer::None };
+            return if failed { close_after_failure() } else { Answer::None };
         }
         if failed {
             add_endpoints(&context, &call, &mut response);
@@ -88,6 +88,11 @@ impl Acks {
             response
         })
     }
+}
+
+/// With `acks=0`, the client reads no response. Only a closed connection tells it that a write failed.
+pub(super) fn close_after_failure() -> Answer {
+    Answer::Close("a write with acks=0 failed".into())
 }
 
 /// A partition that has not acknowledged its records yet.

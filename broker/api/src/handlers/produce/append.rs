@@ -155,7 +155,9 @@ impl Append {
             return self.refused(index, replica.refuse_for_now(&records, GROWN_TOO_MUCH));
         }
         self.waits_for_rate |= self.growth.must_wait(replica);
-        if self.waits_for_rate || self.checked_bytes > CHECKED_QUICKLY_BYTES_MAX {
+        // The search is short: after three large batches, one of the other conditions holds.
+        let follows_deferred = || self.deferred.iter().any(|batch| Arc::ptr_eq(&batch.replica, replica));
+        if self.waits_for_rate || self.checked_bytes > CHECKED_QUICKLY_BYTES_MAX || follows_deferred() {
             return self.defer(place, replica, records);
         }
         let length = records.len();

@@ -86,7 +86,12 @@ pub(super) fn handle(
         None if has_transactional(&request) => Err(ErrorCode::TransactionalIdAuthorizationFailed),
         None => Ok(()),
     };
-    if let Err(code) = permitted {
+    // Before the coordinator is asked, which would add the partitions to the transaction.
+    let acks = if (-1..=1).contains(&request.acks) { Ok(()) } else { Err(ErrorCode::InvalidRequiredAcks) };
+    if let Err(code) = permitted.and(acks) {
+        if request.acks == 0 {
+            return acks::close_after_failure();
+        }
         let response = ProduceResponse { throttle_time_ms, ..refuse_all(&request, code) };
         return call.ready(&response).muted(throttle_time_ms);
     }
@@ -115,10 +120,6 @@ fn append(
     verified: Verified,
     Allowance { throttle_time_ms, is_overdrawn }: Allowance,
 ) -> (Answer, usize) {
-    if !(-1..=1).contains(&request.acks) {
-        let response = refuse_all(&request, ErrorCode::InvalidRequiredAcks);
-        return (call.ready(&response).muted(throttle_time_ms), 0);
-    }
     let mut append = Append::new(context, &call, access, &request, verified, is_overdrawn);
     let topics = request.topic_data.into_iter().enumerate();
     let responses = topics.map(|(position, topic)| append.topic(&call, position, topic)).collect();
