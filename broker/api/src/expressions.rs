@@ -90,7 +90,7 @@ impl Expressions {
             worked: Duration::ZERO,
         };
         loop {
-            let turn = self.0.next().await.map_err(|_| stopping())?;
+            let turn = self.0.next(asker).await.map_err(|_| stopping())?;
             let slice = tokio::task::spawn_blocking(move || {
                 let began = Instant::now();
                 let outcome = search.go_on();
@@ -117,8 +117,8 @@ mod tests {
 
     use super::*;
 
-    fn asker(host: &str) -> Asker {
-        Asker::new("User:alice", host)
+    fn asker(host: u8) -> Asker {
+        Asker::new(&ottla_security::Principal::user("alice"), [10, 0, 0, host].into())
     }
 
     fn names(count: usize) -> Vec<Text> {
@@ -130,9 +130,9 @@ mod tests {
         let expressions = Expressions::default();
         let names = || Ok(["a-1", "a-2", "b-1"].map(Text::from).to_vec());
         let is_wanted = |name: &str| name != "a-2";
-        let found = expressions.matching(&asker("h"), "a-.".into(), names, is_wanted).await;
+        let found = expressions.matching(&asker(1), "a-.".into(), names, is_wanted).await;
         assert_eq!(found, Ok(vec![Text::from("a-1")]));
-        let refused = expressions.matching(&asker("h"), "a(".into(), names, |_| true).await;
+        let refused = expressions.matching(&asker(1), "a(".into(), names, |_| true).await;
         assert_eq!(refused.unwrap_err().0, ErrorCode::InvalidRegularExpression);
     }
 
@@ -145,12 +145,12 @@ mod tests {
                 let expressions = Arc::clone(&expressions);
                 let pattern = Text::from(format!("x*x*x*y{number}"));
                 tokio::spawn(async move {
-                    expressions.matching(&asker("bad"), pattern, || Ok(names(100_000)), |_| true).await
+                    expressions.matching(&asker(1), pattern, || Ok(names(100_000)), |_| true).await
                 })
             })
             .collect();
         tokio::time::sleep(Duration::from_millis(200)).await;
-        let good = asker("good");
+        let good = asker(2);
         for _ in 0..5 {
             let asked = expressions.matching(&good, "x+-7".into(), || Ok(names(10)), |_| true);
             let found = tokio::time::timeout(Duration::from_secs(20), asked).await;

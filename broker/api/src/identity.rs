@@ -37,7 +37,7 @@ impl Identity {
 
 impl From<&Identity> for Asker {
     fn from(identity: &Identity) -> Self {
-        Self::new(&identity.principal, &identity.host)
+        Self::at_host(&identity.principal, &identity.host)
     }
 }
 

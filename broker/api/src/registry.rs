@@ -96,7 +96,7 @@ impl Asking<'_> {
         if let Some(answer) = self.read().await? {
             return Ok(answer);
         }
-        let first = self.context.registry_queues.changes.first_in_queue(&Asker::from(self.identity)).await;
+        let first = self.context.registry_queues.changes.first_of_user(&Asker::from(self.identity)).await;
         let count = |bytes| {
             self.context.quotas.count_bytes(QuotaKind::Produce, &self.identity.principal, CLIENT_ID, bytes)
         };
@@ -145,7 +145,7 @@ impl Asking<'_> {
         if let Some(answer) = self.context.schemas.look(quickly).await? {
             return Some(answer);
         }
-        let _first = self.context.registry_queues.reads.first_in_queue(&Asker::from(self.identity)).await;
+        let _first = self.context.registry_queues.reads.first_of_user(&Asker::from(self.identity)).await;
         let count = |took| self.context.quotas.count_time(&self.identity.principal, CLIENT_ID, took);
         if let Err(refusal) = keep_to_quota(count(Duration::ZERO)).await {
             return Some(Err(refusal));

@@ -4,45 +4,22 @@
 //! whole group or transaction. So these bytes count for the client.
 
 use std::fmt::Debug;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_coordinator::group::{Append, CoordinatorRecord};
+use ottla_security::asker::Asker;
 use ottla_wire::error_code::ErrorCode;
-use ottla_wire::text::Text;
-
-use crate::client_memory::ShardMemory;
 
 /// Bytes of a batch in the log without its records.
 const BATCH_BYTES: usize = ottla_wire::records::HEADER_BYTES;
 /// How long a write that can wait does so before it looks at the client's rate again.
 const RATE_CHECK: Duration = Duration::from_secs(1);
 
-/// A user at one address.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Owner {
-    user: Arc<str>,
-    address: Option<IpAddr>,
-}
-
-impl Owner {
-    /// `host`: an IP address. All IPv6 addresses of one network are the same.
-    pub fn new(user: &Arc<str>, host: &str) -> Self {
-        Self { user: Arc::clone(user), address: ShardMemory::address_of(Some(host)) }
-    }
-
-    /// How it is named to another broker.
-    pub(crate) fn name(&self) -> Text {
-        let address = self.address.map(|address| address.to_string()).unwrap_or_default();
-        Text::from(format!("{}@{address}", self.user))
-    }
-}
-
 /// Measures what is written for a client. The quotas are in a crate above this one.
 pub trait Account: Debug + Send + Sync {
     /// Who the client is.
-    fn owner(&self) -> &Owner;
+    fn owner(&self) -> &Asker;
 
     /// So many bytes are written for it.
     fn count(&self, bytes: usize);
@@ -75,8 +52,8 @@ impl Caller {
         self.0.as_ref()
     }
 
-    pub(crate) fn owner(&self) -> Option<Owner> {
-        self.0.as_ref().map(|account| account.owner().clone())
+    pub(crate) fn owner(&self) -> Option<&Asker> {
+        self.0.as_ref().map(|account| account.owner())
     }
 
     /// See [`Account::for_later`].

@@ -1,59 +1,58 @@
 //! Limits the memory that groups need for their members and offsets, transactional ids for their transactions, and share-partitions and
 //! their states, on this broker.
 //!
-//! Each counts against one client, by default an address. One client can use half of the memory, so that it does not keep out all others.
-//! That alone is not enough: the log does not say whose its entries are, so after a load the same client could take the other half. The
-//! last quarter is therefore only for clients that have little compared with what is free.
+//! Each counts against one client. One client can use half of the memory and one user three quarters, so that they do not keep out all
+//! others. That alone is not enough: the log does not say whose its entries are, so after a load the same user could take the rest. The
+//! last quarter is therefore only for users that have little compared with what is free.
 
 use std::collections::HashMap;
-use std::fmt::Debug;
-use std::hash::Hash;
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use ottla_wire::text::Text;
 use parking_lot::Mutex;
 
 use ottla_link::log_limit::LogLimit;
-use ottla_security::entrance::network;
+use ottla_security::asker::{Asker, Usage, user_share};
 
-/// This part of the memory is kept for clients that have little.
+/// This part of the memory is kept for users that have little.
 const RESERVE: usize = 4;
+/// This part of the memory, at the end of a user's share, is kept for its addresses that have little.
+const USER_RESERVE: usize = 16;
 /// A client has little if it has less than this part of what is free. So each one that takes all it can leaves most to the next.
 const LITTLE: usize = 16;
 /// A broker warns when a client has less than this part of the limit left.
 const LOW: usize = 1_024;
 
-/// The memory of all groups here, or of all transactional ids. `C` tells clients apart.
+/// The memory of all groups here, or of all transactional ids.
 #[derive(Debug)]
-pub struct ClientMemory<C = IpAddr> {
+pub struct ClientMemory {
     /// Names them and the limit in the log.
     of: &'static str,
     max_bytes: usize,
-    needed: Mutex<Needed<C>>,
+    needed: Mutex<Needed>,
 }
 
-#[derive(Debug)]
-struct Needed<C> {
+#[derive(Debug, Default)]
+struct Needed {
     bytes: usize,
-    by_client: HashMap<C, usize>,
+    usage: Usage,
 }
 
 /// What one needs, and the client that it counts against. Of one that was read from the log, that is not known.
 #[derive(Debug, Clone)]
-struct Need<C> {
+struct Need {
     bytes: usize,
-    client: Option<C>,
+    client: Option<Asker>,
 }
 
-impl<C> Need<C> {
+impl Need {
     const NONE: Self = Self { bytes: 0, client: None };
 }
 
-impl<C: Clone + Eq + Hash + Debug> ClientMemory<C> {
+impl ClientMemory {
     /// Nothing is needed yet. `of` names the entries and the limit in the log.
     pub(crate) fn new(of: &'static str, max_bytes: usize) -> Arc<Self> {
-        Arc::new(Self { of, max_bytes, needed: Mutex::new(Needed { bytes: 0, by_client: HashMap::new() }) })
+        Arc::new(Self { of, max_bytes, needed: Mutex::default() })
     }
 
     /// What all need now, and what they may need, in bytes.
@@ -62,14 +61,17 @@ impl<C: Clone + Eq + Hash + Debug> ClientMemory<C> {
     }
 
     /// What they may need more because of a client.
-    fn left(&self, client: Option<&C>) -> usize {
+    fn left(&self, client: Option<&Asker>) -> usize {
         let left = {
             let needed = self.needed.lock();
-            let own = client.and_then(|client| needed.by_client.get(client)).copied().unwrap_or(0);
-            let free = self.max_bytes.saturating_sub(needed.bytes);
-            let for_anybody = free.saturating_sub(self.max_bytes / RESERVE);
-            let of_reserve = (free / LITTLE).saturating_sub(own);
-            for_anybody.max(of_reserve).min((self.max_bytes / 2).saturating_sub(own))
+            let usage = &needed.usage;
+            let (own, of_user) =
+                client.map_or((0, 0), |client| (usage.of_client(client), usage.of_user(client)));
+            let of_node =
+                room(self.max_bytes.saturating_sub(needed.bytes), self.max_bytes / RESERVE, of_user);
+            let free_for_user = user_share(self.max_bytes).saturating_sub(of_user);
+            let of_share = room(free_for_user, self.max_bytes / USER_RESERVE, own);
+            of_node.min(of_share).min((self.max_bytes / 2).saturating_sub(own))
         };
         if left <= self.max_bytes / LOW {
             static FULL: LogLimit = LogLimit::of_troubles();
@@ -77,7 +79,7 @@ impl<C: Clone + Eq + Hash + Debug> ClientMemory<C> {
                 let (needed_bytes, max_bytes) = self.needed_and_max();
                 let of = self.of;
                 tracing::warn!(
-                    ?client,
+                    client = client.map(tracing::field::display),
                     needed_bytes,
                     max_bytes,
                     left_out,
@@ -88,39 +90,37 @@ impl<C: Clone + Eq + Hash + Debug> ClientMemory<C> {
         left
     }
 
-    fn replace(&self, before: &Need<C>, after: &Need<C>) {
+    fn replace(&self, before: &Need, after: &Need) {
         let mut needed = self.needed.lock();
         needed.bytes = needed.bytes - before.bytes + after.bytes;
         if let Some(client) = &after.client {
-            *needed.by_client.entry(client.clone()).or_default() += after.bytes;
+            needed.usage.add(client, after.bytes);
         }
-        if let Some(client) = &before.client
-            && let Some(bytes) = needed.by_client.get_mut(client)
-        {
-            *bytes -= before.bytes;
-            if *bytes == 0 {
-                needed.by_client.remove(client);
-            }
+        if let Some(client) = &before.client {
+            needed.usage.subtract(client, before.bytes);
         }
     }
-}
 
-impl ClientMemory {
     /// Takes memory for a client, if it has any left.
-    pub(crate) fn take(self: &Arc<Self>, address: Option<IpAddr>, bytes: usize) -> Option<Taken> {
-        (self.left(address.as_ref()) > 0).then(|| {
-            let need = Need { bytes, client: address };
+    pub(crate) fn take(self: &Arc<Self>, client: Option<&Asker>, bytes: usize) -> Option<Taken> {
+        (self.left(client) > 0).then(|| {
+            let need = Need { bytes, client: client.cloned() };
             self.replace(&Need::NONE, &need);
             Taken { all: Arc::clone(self), need }
         })
     }
 }
 
+/// How much of `free` somebody gets who has `own`. The last `reserve` is only for those that have little.
+fn room(free: usize, reserve: usize, own: usize) -> usize {
+    free.saturating_sub(reserve).max((free / LITTLE).saturating_sub(own))
+}
+
 /// Memory that one thing needs. Dropping it gives the memory back.
 #[derive(Debug)]
 pub(crate) struct Taken {
     all: Arc<ClientMemory>,
-    need: Need<IpAddr>,
+    need: Need,
 }
 
 impl Taken {
@@ -132,7 +132,7 @@ impl Taken {
     /// Takes note of what it needs now.
     pub(crate) fn note(&mut self, bytes: usize) {
         if bytes != self.need.bytes {
-            let after = Need { bytes, client: self.need.client };
+            let after = Need { bytes, client: self.need.client.clone() };
             self.all.replace(&self.need, &after);
             self.need = after;
         }
@@ -147,42 +147,35 @@ impl Drop for Taken {
 
 /// The part of one partition of a coordinator's topic. Dropping it gives the memory back.
 #[derive(Debug)]
-pub struct ShardMemory<C: Clone + Eq + Hash + Debug = IpAddr> {
-    all: Arc<ClientMemory<C>>,
-    needs: HashMap<Text, Need<C>>,
+pub struct ShardMemory {
+    all: Arc<ClientMemory>,
+    needs: HashMap<Text, Need>,
 }
 
 impl ShardMemory {
-    /// The address that a client's groups count against. Kafka writes a slash in front of it.
-    pub(crate) fn address_of(client_host: Option<&str>) -> Option<IpAddr> {
-        client_host?.trim_start_matches('/').parse().ok().map(network)
-    }
-}
-
-impl<C: Clone + Eq + Hash + Debug> ShardMemory<C> {
-    pub(crate) fn new(all: &Arc<ClientMemory<C>>) -> Self {
+    pub(crate) fn new(all: &Arc<ClientMemory>) -> Self {
         Self { all: Arc::clone(all), needs: HashMap::new() }
     }
 
     /// How many more bytes may be needed because of a client.
-    pub(crate) fn left(&self, client: Option<C>) -> usize {
-        self.all.left(client.as_ref())
+    pub(crate) fn left(&self, client: Option<&Asker>) -> usize {
+        self.all.left(client)
     }
 
     /// The client that a group or transactional id counts against now.
-    pub(crate) fn client(&self, name: &str) -> Option<C> {
+    pub(crate) fn client(&self, name: &str) -> Option<Asker> {
         self.needs.get(name)?.client.clone()
     }
 
     /// Takes note of what groups or transactional ids need now. Those that have grown count against `client` from now on.
-    pub(crate) fn note(&mut self, needs: Vec<(Text, usize)>, client: Option<C>) {
+    pub(crate) fn note(&mut self, needs: Vec<(Text, usize)>, client: Option<&Asker>) {
         for (name, bytes) in needs {
             let none = Need::NONE;
             let before = self.needs.get(&name).unwrap_or(&none);
             if bytes == before.bytes {
                 continue;
             }
-            let grown_by = client.as_ref().filter(|_| bytes > before.bytes);
+            let grown_by = client.filter(|_| bytes > before.bytes);
             let after =
                 Need { bytes, client: grown_by.or(before.client.as_ref()).filter(|_| bytes > 0).cloned() };
             self.all.replace(before, &after);
@@ -202,7 +195,7 @@ impl<C: Clone + Eq + Hash + Debug> ShardMemory<C> {
     }
 }
 
-impl<C: Clone + Eq + Hash + Debug> Drop for ShardMemory<C> {
+impl Drop for ShardMemory {
     fn drop(&mut self) {
         self.clear();
     }
@@ -210,7 +203,13 @@ impl<C: Clone + Eq + Hash + Debug> Drop for ShardMemory<C> {
 
 #[cfg(test)]
 mod tests {
+    use ottla_security::Principal;
+
     use super::*;
+
+    fn address(host: &str) -> Asker {
+        Asker::at_host(&Principal::anonymous(), host)
+    }
 
     fn needs(group: &str, bytes: usize) -> Vec<(Text, usize)> {
         vec![(Text::from(group), bytes)]
@@ -218,9 +217,9 @@ mod tests {
 
     #[test]
     fn a_client_takes_no_more_until_it_gives_some_back() {
-        let all = <ClientMemory>::new("tests", 1_000);
-        let address = |host: &str| ShardMemory::address_of(Some(host));
-        let (one, other) = (address("/10.0.0.1"), address("/10.0.0.2"));
+        let all = ClientMemory::new("tests", 1_000);
+        let clients = ["10.0.0.1", "10.0.0.2"].map(address);
+        let [one, other] = clients.each_ref().map(Some);
         let taken = all.take(one, 500).unwrap();
         assert!(all.take(one, 1).is_none() && all.take(other, 1).is_some());
         drop(taken);
@@ -229,10 +228,10 @@ mod tests {
 
     #[test]
     fn one_address_can_use_half_and_all_get_it_back() {
-        let all = <ClientMemory>::new("tests", 1_000);
-        let address = |host: &str| ShardMemory::address_of(Some(host));
-        let (one, other) = (address("/10.0.0.1"), address("/10.0.0.2"));
-        assert!(one.is_some() && address("/fd00::1") == address("/fd00::2"));
+        let all = ClientMemory::new("tests", 1_000);
+        let clients = ["10.0.0.1", "10.0.0.2"].map(address);
+        let [one, other] = clients.each_ref().map(Some);
+        assert!(clients[0].address().is_some() && address("fd00::1") == address("fd00::2"));
         let (mut shard, mut second) = (ShardMemory::new(&all), ShardMemory::new(&all));
         shard.note(needs("a", 300), one);
         second.note(needs("b", 200), one);
@@ -245,21 +244,36 @@ mod tests {
         shard.note(needs("a", 0), None);
         drop(second);
         assert_eq!(all.needed_and_max(), (0, 1_000));
-        assert!(all.needed.lock().by_client.is_empty());
+        assert!(all.needed.lock().usage.is_empty());
     }
 
     #[test]
     fn a_client_that_takes_all_it_can_after_each_load_leaves_memory_for_others() {
-        let all = ClientMemory::<&str>::new("tests", 1 << 30);
+        let all = ClientMemory::new("tests", 1 << 30);
         let mut loaded_bytes = 0;
         for _ in 0..50 {
             let mut shard = ShardMemory::new(&all);
             shard.note(needs("loaded", loaded_bytes), None);
-            let taken_bytes = shard.left(Some("eve"));
-            shard.note(needs("new", taken_bytes), Some("eve"));
+            let taken_bytes = shard.left(Some(&Asker::named("eve")));
+            shard.note(needs("new", taken_bytes), Some(&Asker::named("eve")));
             loaded_bytes += taken_bytes;
-            assert_eq!(shard.left(Some("eve")), 0);
-            assert!(shard.left(Some("bob")) > 500_000);
+            assert_eq!(shard.left(Some(&Asker::named("eve"))), 0);
+            assert!(shard.left(Some(&Asker::named("bob"))) > 500_000);
         }
+    }
+
+    #[test]
+    fn a_user_with_many_addresses_gets_most_of_the_memory_and_leaves_a_quarter() {
+        const MAX: usize = 1 << 30;
+        let all = ClientMemory::new("tests", MAX);
+        let (mut shard, eve) = (ShardMemory::new(&all), Principal::user("eve"));
+        for host in 0..250 {
+            let client = Asker::new(&eve, [10, 0, 0, host].into());
+            let bytes = shard.left(Some(&client));
+            assert!(bytes > 100_000 || host > 40, "the first addresses leave some to the next");
+            shard.note(needs(&host.to_string(), bytes), Some(&client));
+        }
+        assert!((MAX / 10 * 7..=MAX / 4 * 3).contains(&all.needed_and_max().0));
+        assert!(shard.left(Some(&Asker::named("bob"))) >= MAX / RESERVE / LITTLE);
     }
 }

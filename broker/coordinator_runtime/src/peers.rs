@@ -10,12 +10,14 @@ use std::time::Duration;
 use ottla_link::log_limit::LogLimit;
 use ottla_partitions::ReplicaManager;
 use ottla_partitions::replication::peer::{Peer, PeerError};
+use ottla_security::asker::{Asker, user_share};
+use ottla_security::turns::{Taken, Turns};
 use ottla_wire::between_brokers::BrokerRequest;
 use ottla_wire::decode::{Decoded, Decoder};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::Request;
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 /// Connections to one broker. Each needs a local port, and all purposes share those. With 10 ms for an answer, these carry 50,000
@@ -61,8 +63,7 @@ impl PeersError {
     }
 }
 
-/// A semaphore for each broker.
-type ByBroker = Mutex<HashMap<i32, Arc<Semaphore>>>;
+type ByBroker<T> = Mutex<HashMap<i32, Arc<T>>>;
 
 /// See the module.
 pub struct Peers {
@@ -70,10 +71,10 @@ pub struct Peers {
     client_id: &'static str,
     /// How long a broker may take to answer, and how long a request waits for a connection.
     timeout: Duration,
-    /// A permit for each connection in use.
-    places: ByBroker,
+    /// A turn for each connection in use.
+    places: ByBroker<Turns>,
     /// A permit for each connection that is being opened.
-    openings: ByBroker,
+    openings: ByBroker<Semaphore>,
     /// By broker, each with the time of its last use; the oldest first.
     idle: Mutex<HashMap<i32, VecDeque<(Peer, Instant)>>>,
 }
@@ -98,7 +99,18 @@ impl Peers {
         broker: i32,
         request: &R,
     ) -> Result<R::Response, PeersError> {
-        let _place = self.place(broker).await?;
+        self.ask_for(None, replicas, broker, request).await
+    }
+
+    /// The same for a client, whose user leaves a quarter of the connections to others. `None`: the broker asks for itself.
+    pub async fn ask_for<R: Request>(
+        &self,
+        client: Option<&Asker>,
+        replicas: &ReplicaManager,
+        broker: i32,
+        request: &R,
+    ) -> Result<R::Response, PeersError> {
+        let _place = self.place(client, broker).await?;
         let version = *R::KEY.versions().end();
         if let Some(mut peer) = self.take(broker)
             && let Ok(answer) = peer.call(request, version).await
@@ -120,7 +132,7 @@ impl Peers {
         request: &impl BrokerRequest,
         read: impl FnOnce(&mut Decoder) -> Decoded<T>,
     ) -> Result<T, PeersError> {
-        let _place = self.place(broker).await?;
+        let _place = self.place(None, broker).await?;
         let mut peer = match self.take(broker) {
             Some(peer) => peer,
             None => self.connect(replicas, broker).await?,
@@ -131,19 +143,34 @@ impl Peers {
     }
 
     /// Waits until a connection may be used. One is opened only if none is idle, so this limits the idle ones too.
-    async fn place(&self, broker: i32) -> Result<OwnedSemaphorePermit, PeersError> {
-        self.permit(&self.places, CONNECTIONS_MAX, broker).await
+    async fn place(
+        &self,
+        client: Option<&Asker>,
+        broker: i32,
+    ) -> Result<(Option<OwnedSemaphorePermit>, Taken), PeersError> {
+        let new = || Arc::new(Turns::new(CONNECTIONS_MAX, user_share(CONNECTIONS_MAX)));
+        let places = Arc::clone(self.places.lock().entry(broker).or_insert_with(new));
+        let place = async {
+            match client {
+                Some(client) => places.take(client).await.map(|(first, turn)| (Some(first), turn)),
+                None => places.next(&Asker::default()).await.map(|turn| (None, turn)),
+            }
+        };
+        self.in_time(broker, place).await
     }
 
-    async fn permit(
+    async fn opening(&self, broker: i32) -> Result<OwnedSemaphorePermit, PeersError> {
+        let new = || Arc::new(Semaphore::new(OPENING_MAX));
+        let openings = Arc::clone(self.openings.lock().entry(broker).or_insert_with(new));
+        self.in_time(broker, openings.acquire_owned()).await
+    }
+
+    async fn in_time<T>(
         &self,
-        of: &ByBroker,
-        max: usize,
         broker: i32,
-    ) -> Result<OwnedSemaphorePermit, PeersError> {
-        let new = || Arc::new(Semaphore::new(max));
-        let places = Arc::clone(of.lock().entry(broker).or_insert_with(new));
-        let place = tokio::time::timeout(self.timeout, places.acquire_owned()).await;
+        place: impl Future<Output = Result<T, AcquireError>>,
+    ) -> Result<T, PeersError> {
+        let place = tokio::time::timeout(self.timeout, place).await;
         let place = place.ok().and_then(Result::ok).ok_or(PeersError::Busy(broker));
         place.inspect_err(|error| self.log(broker, error))
     }
@@ -163,7 +190,7 @@ impl Peers {
     /// A connection that has answered another request while this one waited is as good as a new one.
     async fn connect(&self, replicas: &ReplicaManager, broker: i32) -> Result<Peer, PeersError> {
         let asked_at = Instant::now();
-        let _opening = self.permit(&self.openings, OPENING_MAX, broker).await?;
+        let _opening = self.opening(broker).await?;
         if let Some(peer) = self.take_used_since(broker, asked_at) {
             return Ok(peer);
         }
@@ -206,7 +233,7 @@ mod tests {
         let (peers, request) = (Peers::new("test", Duration::from_millis(10)), ListOffsetsRequest::default());
         let mut in_use = Vec::new();
         for _ in 0..CONNECTIONS_MAX {
-            in_use.push(peers.place(98).await.unwrap());
+            in_use.push(peers.place(None, 98).await.unwrap());
         }
         assert!(matches!(peers.ask(&replicas, 98, &request).await, Err(PeersError::Busy(98))));
         // These brokers do not exist: a request that gets as far as their address had a place.
@@ -222,11 +249,25 @@ mod tests {
         let (peers, request) = (Peers::new("test", Duration::from_millis(10)), ListOffsetsRequest::default());
         let mut opening = Vec::new();
         for _ in 0..OPENING_MAX {
-            opening.push(peers.permit(&peers.openings, OPENING_MAX, 98).await.unwrap());
+            opening.push(peers.opening(98).await.unwrap());
         }
         assert!(matches!(peers.ask(&replicas, 98, &request).await, Err(PeersError::Busy(98))));
         assert!(matches!(peers.ask(&replicas, 99, &request).await, Err(PeersError::NoAddress(99))));
         drop(opening.pop());
         assert!(matches!(peers.ask(&replicas, 98, &request).await, Err(PeersError::NoAddress(98))));
+    }
+
+    #[tokio::test]
+    async fn a_user_with_many_addresses_leaves_connections_to_others() {
+        let (peers, eve) =
+            (Peers::new("test", Duration::from_millis(10)), ottla_security::Principal::user("eve"));
+        let askers: Vec<_> = (0..250).map(|host| Asker::new(&eve, [10, 0, 0, host].into())).collect();
+        let mut in_use = Vec::new();
+        for asker in askers.iter().cycle() {
+            let Ok(place) = peers.place(Some(asker), 98).await else { break };
+            in_use.push(place);
+        }
+        assert_eq!(in_use.len(), user_share(CONNECTIONS_MAX));
+        assert!(peers.place(Some(&Asker::named("bob")), 98).await.is_ok());
     }
 }

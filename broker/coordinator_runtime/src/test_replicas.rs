@@ -7,9 +7,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ottla_link::Grant;
 use ottla_partitions::{ReplicaManager, ReplicaOptions};
+use ottla_security::asker::Asker;
 use ottla_test_images::image;
 
-use crate::caller::{Account, Caller, Owner};
+use crate::caller::{Account, Caller};
 
 /// Replicas of broker 1, which leads in epoch 5, with broker 2, which never fetches, in the ISR. A follower that is not in the
 /// ISR any more holds nothing up.
@@ -25,19 +26,19 @@ pub(crate) fn led(directory: &Path) -> (Arc<ReplicaManager>, Arc<Grant>) {
 
 /// A user who is overdrawn once more than `bytes_max` are written for it. Also returns the count of those bytes.
 pub(crate) fn user(name: &str, bytes_max: usize) -> (Caller, Arc<AtomicUsize>) {
-    let (owner, counted) = (Owner::new(&name.into(), "10.0.0.1"), Arc::default());
+    let (owner, counted) = (Asker::named(name), Arc::default());
     (Caller::new(User { owner, counted: Arc::clone(&counted), bytes_max }), counted)
 }
 
 #[derive(Debug)]
 struct User {
-    owner: Owner,
+    owner: Asker,
     counted: Arc<AtomicUsize>,
     bytes_max: usize,
 }
 
 impl Account for User {
-    fn owner(&self) -> &Owner {
+    fn owner(&self) -> &Asker {
         &self.owner
     }
 

@@ -27,14 +27,15 @@ impl DiskTurns {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, JoinError> {
         // Nobody closes the semaphores, so this does not fail.
-        let _turn = self.0.take(&Asker::new(topic_id, "")).await;
+        let _turn = self.0.take(&Asker::named(topic_id.to_string())).await;
         tokio::task::spawn_blocking(work).await
     }
 
     /// Stands for a disk that is busy until the result is dropped.
     #[cfg(test)]
-    pub(crate) async fn take_all(&self) -> Vec<tokio::sync::OwnedSemaphorePermit> {
-        futures_util::future::try_join_all((0..THREADS_MAX).map(|_| self.0.next())).await.unwrap()
+    pub(crate) async fn take_all(&self) -> Vec<ottla_security::turns::Taken> {
+        let nobody = Asker::default();
+        futures_util::future::try_join_all((0..THREADS_MAX).map(|_| self.0.next(&nobody))).await.unwrap()
     }
 }
 

@@ -280,7 +280,9 @@ impl FetchSessions {
         let shell = SessionShell::new(id, request);
         shell.inner.lock().is_registered = true;
         let size = shell.update(request);
-        let kept = self.cache.lock().insert(now_ms, id, request.replica.is_some(), size, Arc::clone(&shell));
+        let is_follower = request.replica.is_some();
+        let user = (!is_follower && !request.owner.is_anonymous()).then(|| Arc::clone(&request.owner.name));
+        let kept = self.cache.lock().insert(now_ms, id, is_follower, user, size, Arc::clone(&shell));
         if let Some(evicted) = kept.map_err(CloseAtEnd)? {
             evicted.close();
         }

@@ -303,11 +303,18 @@ pub const CONSUMERS_PARTITIONS_MAX: usize = 500_000;
 /// The same of all followers. Without an authorizer, anybody can call themselves a follower.
 pub const FOLLOWERS_PARTITIONS_MAX: usize = 2_000_000;
 
+/// The part of a limit that one user can have, as with the other limits of a node.
+fn user_share(all: usize) -> usize {
+    all - all / 4
+}
+
 /// A session as the cache weighs it. `S` is what the shell keeps for it (the session behind its lock).
 #[derive(Debug)]
 struct Entry<S> {
     id: i32,
     is_privileged: bool,
+    /// The user of a consumer that has signed in.
+    user: Option<Arc<str>>,
     size: usize,
     created_ms: u64,
     used_ms: u64,
@@ -319,6 +326,8 @@ struct Entry<S> {
 /// A new one takes the place of one that was not used for [`EVICTION_MS`], or else of one that is worth less: a
 /// follower's is worth more than a consumer's, more partitions more than fewer; a consumer's young session (and a follower's
 /// against a consumer's) is never taken from it, so that two clients do not push each other out all the time.
+///
+/// The consumers of one user leave a quarter of the slots and of the partitions to others. Beyond that, they replace only each other.
 #[derive(Debug)]
 pub struct SessionCache<S> {
     slots: usize,
@@ -343,9 +352,11 @@ impl<S: Clone> SessionCache<S> {
     /// and gets none then.
     pub fn resize(&mut self, id: i32, size: usize) -> Option<S> {
         let entry = self.entries.get_mut(&id)?;
-        let (has_grown, is_privileged) = (size > entry.size, entry.is_privileged);
-        entry.size = size;
-        if has_grown && self.room(is_privileged).is_none() { self.remove(id) } else { None }
+        if size <= std::mem::replace(&mut entry.size, size) {
+            return None;
+        }
+        let (is_privileged, user) = (entry.is_privileged, entry.user.clone());
+        if self.room(is_privileged, user.as_deref()).is_none() { self.remove(id) } else { None }
     }
 
     /// Ends a session.
@@ -364,34 +375,48 @@ impl<S: Clone> SessionCache<S> {
         now_ms: u64,
         id: i32,
         is_privileged: bool,
+        user: Option<Arc<str>>,
         size: usize,
         shell: S,
     ) -> Result<Option<S>, S> {
         if self.slots == 0 || id <= 0 || self.entries.contains_key(&id) {
             return Err(shell);
         }
-        if self.room(is_privileged).is_none_or(|room| size > room) {
+        if self.room(is_privileged, user.as_deref()).is_none_or(|room| size > room) {
             return Err(shell);
         }
         let mut evicted = None;
-        if self.entries.len() >= self.slots {
-            let Some(victim) = self.victim(now_ms, id, is_privileged, size) else { return Err(shell) };
+        let full_user =
+            user.as_deref().filter(|user| self.of_user(Some(user)).count() >= user_share(self.slots));
+        if self.entries.len() >= self.slots || full_user.is_some() {
+            let Some(victim) = self.victim(now_ms, (is_privileged, size, id), full_user) else {
+                return Err(shell);
+            };
             self.evictions += 1;
             evicted = self.remove(victim);
         }
-        let entry = Entry { id, is_privileged, size, created_ms: now_ms, used_ms: now_ms, shell };
+        let entry = Entry { id, is_privileged, user, size, created_ms: now_ms, used_ms: now_ms, shell };
         self.entries.insert(id, entry);
         Ok(evicted)
     }
 
-    fn victim(&self, now_ms: u64, id: i32, is_privileged: bool, size: usize) -> Option<i32> {
-        let oldest = self.entries.values().min_by_key(|entry| (entry.used_ms, entry.id))?;
+    /// The sessions of a user; `None`: all sessions.
+    fn of_user(&self, user: Option<&str>) -> impl Iterator<Item = &Entry<S>> {
+        self.entries.values().filter(move |entry| user.is_none() || entry.user.as_deref() == user)
+    }
+
+    fn victim(
+        &self,
+        now_ms: u64,
+        (is_privileged, size, id): (bool, usize, i32),
+        of_user: Option<&str>,
+    ) -> Option<i32> {
+        let oldest = self.of_user(of_user).min_by_key(|entry| (entry.used_ms, entry.id))?;
         if now_ms.saturating_sub(oldest.used_ms) > EVICTION_MS {
             return Some(oldest.id);
         }
         let least = self
-            .entries
-            .values()
+            .of_user(of_user)
             .filter(|entry| {
                 let is_old = now_ms.saturating_sub(entry.created_ms) > EVICTION_MS;
                 is_old || (is_privileged && !entry.is_privileged)
@@ -411,11 +436,16 @@ impl<S: Clone> SessionCache<S> {
     }
 
     /// How many partitions more there may be in the sessions of followers, or of consumers; `None`: there are too many.
-    fn room(&self, is_privileged: bool) -> Option<usize> {
+    fn room(&self, is_privileged: bool, user: Option<&str>) -> Option<usize> {
         let of_kind = self.entries.values().filter(|entry| entry.is_privileged == is_privileged);
         let partitions: usize = of_kind.map(|entry| entry.size).sum();
         let most = if is_privileged { FOLLOWERS_PARTITIONS_MAX } else { CONSUMERS_PARTITIONS_MAX };
-        most.checked_sub(partitions)
+        let room = most.checked_sub(partitions)?;
+        if user.is_none() {
+            return Some(room);
+        }
+        let of_user: usize = self.of_user(user).map(|entry| entry.size).sum();
+        Some(room.min(user_share(most).checked_sub(of_user)?))
     }
 
     /// Partitions in all sessions.
@@ -572,10 +602,10 @@ mod tests {
     fn consumers_cannot_fill_the_memory_with_partitions() {
         let mut cache = SessionCache::new(9);
         let most = CONSUMERS_PARTITIONS_MAX;
-        assert_eq!(cache.insert(0, 1, false, most - 5, "first"), Ok(None));
-        assert_eq!(cache.insert(0, 2, false, 6, "too many"), Err("too many"));
-        assert_eq!(cache.insert(0, 3, true, most, "follower"), Ok(None));
-        assert_eq!(cache.insert(0, 4, false, 5, "second"), Ok(None));
+        assert_eq!(cache.insert(0, 1, false, None, most - 5, "first"), Ok(None));
+        assert_eq!(cache.insert(0, 2, false, None, 6, "too many"), Err("too many"));
+        assert_eq!(cache.insert(0, 3, true, None, most, "follower"), Ok(None));
+        assert_eq!(cache.insert(0, 4, false, None, 5, "second"), Ok(None));
         assert_eq!(cache.resize(4, 4), None);
         assert_eq!(cache.resize(4, 6), Some("second"));
         assert!(cache.get(4).is_none() && cache.get(1).is_some() && cache.get(3).is_some());
@@ -583,19 +613,19 @@ mod tests {
 
     #[test]
     fn a_cache_without_slots_keeps_nothing() {
-        assert_eq!(SessionCache::new(0).insert(0, 1, true, 5, "s"), Err("s"));
+        assert_eq!(SessionCache::new(0).insert(0, 1, true, None, 5, "s"), Err("s"));
     }
 
     #[test]
     fn a_follower_takes_the_place_of_the_smallest_consumer() {
         let mut cache = SessionCache::new(2);
-        assert_eq!(cache.insert(0, 1, false, 9, "big"), Ok(None));
-        assert_eq!(cache.insert(0, 2, false, 3, "small"), Ok(None));
-        assert_eq!(cache.insert(1, 3, false, 99, "consumer"), Err("consumer"), "young sessions stay");
-        assert_eq!(cache.insert(1, 4, true, 1, "follower"), Ok(Some("small")));
-        assert_eq!(cache.insert(1, 5, true, 1, "second"), Ok(Some("big")));
+        assert_eq!(cache.insert(0, 1, false, None, 9, "big"), Ok(None));
+        assert_eq!(cache.insert(0, 2, false, None, 3, "small"), Ok(None));
+        assert_eq!(cache.insert(1, 3, false, None, 99, "consumer"), Err("consumer"), "young sessions stay");
+        assert_eq!(cache.insert(1, 4, true, None, 1, "follower"), Ok(Some("small")));
+        assert_eq!(cache.insert(1, 5, true, None, 1, "second"), Ok(Some("big")));
         assert_eq!(
-            cache.insert(1, 6, true, 50, "third"),
+            cache.insert(1, 6, true, None, 50, "third"),
             Err("third"),
             "followers do not push each other out"
         );
@@ -605,12 +635,23 @@ mod tests {
     #[test]
     fn an_unused_session_gives_way_to_any_and_an_old_one_to_a_bigger() {
         let mut cache = SessionCache::new(1);
-        cache.insert(0, 1, true, 9, "first").unwrap();
+        cache.insert(0, 1, true, None, 9, "first").unwrap();
         cache.touch(EVICTION_MS, 1).unwrap();
-        assert_eq!(cache.insert(EVICTION_MS + 1, 2, true, 9, "equal but newer"), Ok(Some("first")));
+        assert_eq!(cache.insert(EVICTION_MS + 1, 2, true, None, 9, "equal but newer"), Ok(Some("first")));
         cache.touch(2 * EVICTION_MS + 1, 2).unwrap();
-        assert_eq!(cache.insert(2 * EVICTION_MS + 2, 3, true, 8, "smaller"), Err("smaller"));
-        assert_eq!(cache.insert(3 * EVICTION_MS + 2, 4, false, 1, "late"), Ok(Some("equal but newer")));
+        assert_eq!(cache.insert(2 * EVICTION_MS + 2, 3, true, None, 8, "smaller"), Err("smaller"));
+        assert_eq!(cache.insert(3 * EVICTION_MS + 2, 4, false, None, 1, "late"), Ok(Some("equal but newer")));
         assert_eq!(cache.touch(0, 2), Err(SessionError::NotFound));
+    }
+
+    #[test]
+    fn a_user_leaves_slots_and_partitions_to_others() {
+        let (mut cache, eve) = (SessionCache::new(4), || Some(Arc::from("eve")));
+        assert_eq!(cache.insert(0, 1, false, eve(), CONSUMERS_PARTITIONS_MAX, 1), Err(1));
+        let kept = [1, 2, 3, 4].map(|id| cache.insert(1, id, false, eve(), 1, id).is_ok());
+        assert_eq!(kept, [true, true, true, false]);
+        assert_eq!(cache.insert(0, 5, false, Some("bob".into()), 1, 5), Ok(None));
+        assert_eq!(cache.insert(EVICTION_MS + 2, 6, false, eve(), 1, 6), Ok(Some(1)), "it replaces its own");
+        assert_eq!(cache.resize(6, CONSUMERS_PARTITIONS_MAX - 10), Some(6));
     }
 }

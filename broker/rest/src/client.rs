@@ -1,5 +1,7 @@
 //! A user at an address, and how it uses the cluster: topics that it may see, Kafka requests, memory, and time to compute.
 
+use std::cell::Cell;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +27,11 @@ use crate::throttle::Quota;
 const METADATA_LAG: Duration = Duration::from_millis(250);
 /// How often a request in flight checks whether its broker is still in the cluster.
 const FENCE_CHECK_PAUSE: Duration = Duration::from_secs(1);
+
+thread_local! {
+    /// All the time that [`Client::compute`] has counted on this thread. [`time_steps`] must not count it again.
+    static COMPUTED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+}
 
 #[derive(Clone)]
 pub(crate) struct Client {
@@ -137,8 +144,21 @@ impl Client {
         let _turn = self.node.turns.take(&self.asker).await;
         let began = Instant::now();
         let result = aside(work);
-        self.slow_down(self.context.quotas.count_time(&self.identity.principal, CLIENT_ID, began.elapsed()));
+        let took = began.elapsed();
+        COMPUTED.set(COMPUTED.get() + took);
+        self.count_time(took);
         result
+    }
+
+    /// Does many small pieces of work, none of which is worth a turn. Their time counts for the `request_percentage` too.
+    pub(crate) async fn counted<T>(&self, work: impl Future<Output = T>) -> T {
+        let (result, took) = time_steps(work).await;
+        self.count_time(took);
+        result
+    }
+
+    fn count_time(&self, took: Duration) {
+        self.slow_down(self.context.quotas.count_time(&self.identity.principal, CLIENT_ID, took));
     }
 
     /// Does work that is linear in `bytes`.
@@ -153,7 +173,10 @@ impl Client {
 
     /// Counts bytes for the client and for its user.
     fn take_memory(&self, bytes: usize) -> Option<(OwnedSemaphorePermit, Taken)> {
-        self.node.turns.wait_with(&self.asker, bytes).zip(self.node.memory.try_take(&self.asker, bytes >> 10))
+        self.node
+            .turns
+            .count_for_client(&self.asker, bytes)
+            .zip(self.node.memory.try_take(&self.asker, bytes >> 10))
     }
 
     /// Makes `held` count `bytes` in all. A small difference is not counted, so small requests work when memory is short.
@@ -170,6 +193,18 @@ impl Client {
         held.bytes = bytes;
         Ok(())
     }
+}
+
+/// Also returns how long the work has used a thread, without its waits.
+async fn time_steps<T>(work: impl Future<Output = T>) -> (T, Duration) {
+    let (mut work, mut took) = (pin!(work), Duration::ZERO);
+    let steps = std::future::poll_fn(|task| {
+        let (began, computed) = (Instant::now(), COMPUTED.get());
+        let step = work.as_mut().poll(task);
+        took += began.elapsed().saturating_sub(COMPUTED.get().saturating_sub(computed));
+        step
+    });
+    (steps.await, took)
 }
 
 pub(crate) fn no_topic(name: &str) -> RestError {
@@ -193,5 +228,25 @@ pub(crate) async fn retry<T, Attempt: Future<Output = Result<T>>>(
             Err(error) if error.is_retriable() && Instant::now() < deadline => sleep(RETRY_PAUSE).await,
             result => return result,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn all_steps_count_unless_they_have_counted_already() {
+        const STEP: Duration = Duration::from_millis(2);
+        let work = async {
+            for _ in 0..2 {
+                let began = Instant::now();
+                while began.elapsed() < STEP {}
+                tokio::task::yield_now().await;
+            }
+        };
+        assert!(time_steps(work).await.1 >= 2 * STEP);
+        let counted_already = async { COMPUTED.set(COMPUTED.get() + PATIENCE) };
+        assert_eq!(time_steps(counted_already).await.1, Duration::ZERO);
     }
 }

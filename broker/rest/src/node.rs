@@ -106,7 +106,8 @@ mod tests {
     use super::*;
 
     fn eve(host: usize) -> Asker {
-        Asker::new("User:eve", host)
+        let address = u32::try_from(host).unwrap().to_be_bytes();
+        Asker::new(&ottla_security::Principal::user("eve"), address.into())
     }
 
     #[test]
@@ -114,7 +115,7 @@ mod tests {
         let places = Places::new(8, 1);
         let held: Vec<_> = (0..8).filter_map(|host| places.take(&eve(host), "things").ok()).collect();
         assert_eq!(held.len(), 6);
-        assert!(places.take(&Asker::new("User:bob", 0), "things").is_ok());
+        assert!(places.take(&Asker::named("bob"), "things").is_ok());
     }
 
     #[test]

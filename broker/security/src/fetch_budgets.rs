@@ -15,6 +15,7 @@ use rustix::process::{Resource, getrlimit};
 use tokio::time::Instant;
 
 use crate::Principal;
+use crate::asker::{add, subtract, user_share};
 
 /// Responses can use this part of the files that the process may open. Connections can use a half, and logs a quarter.
 const SHARE_OF_LIMIT: u64 = 8;
@@ -42,19 +43,40 @@ struct Budget {
     max: usize,
     /// Only changed while `by_reader` is locked.
     open: AtomicUsize,
+    /// By both kinds of [`Keys`].
     by_reader: Mutex<HashMap<u64, usize>>,
     names: RandomState,
 }
 
 /// Whose responses keep files open: a user at an address. The default is another broker, whose files are limited only for each response.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Reader(Option<u64>);
+pub struct Reader(Option<Keys>);
+
+/// An [`crate::asker::Asker`] as hashes, so that a fetch can copy it for free.
+#[derive(Debug, Clone, Copy)]
+struct Keys {
+    client: u64,
+    /// `None`: it has not signed in.
+    user: Option<u64>,
+}
+
+impl Keys {
+    fn both(self) -> impl Iterator<Item = u64> {
+        [self.client].into_iter().chain(self.user)
+    }
+
+    /// What the client has, and what its user has.
+    fn look_up(self, by_reader: &HashMap<u64, usize>) -> (usize, usize) {
+        let of = |key| by_reader.get(&key).copied().unwrap_or(0);
+        (of(self.client), self.user.map_or(0, of))
+    }
+}
 
 /// Files or partitions that count until this is dropped.
 #[derive(Debug)]
 pub struct Held {
     budget: &'static Budget,
-    reader: u64,
+    reader: Keys,
     count: usize,
 }
 
@@ -66,29 +88,32 @@ impl Budget {
     fn left(&self, Reader(reader): Reader) -> usize {
         let (share, open) = (self.max / 2, self.open.load(Ordering::Relaxed));
         let Some(reader) = reader.filter(|_| open > 0) else { return share };
-        let own = self.by_reader.lock().get(&reader).copied().unwrap_or(0);
+        let (own, of_user) = reader.look_up(&self.by_reader.lock());
+        let left = share.saturating_sub(own).min(user_share(self.max).saturating_sub(of_user));
         // Whatever the others do, a client that has read its responses gets more.
-        share.saturating_sub(own).min(self.max.saturating_sub(open)).max(usize::from(own == 0))
+        left.min(self.max.saturating_sub(open)).max(usize::from(own == 0))
     }
 
     fn hold(&'static self, Reader(reader): Reader, count: usize) -> Option<Held> {
         let reader = reader.filter(|_| count > 0)?;
         let mut by_reader = self.by_reader.lock();
-        *by_reader.entry(reader).or_default() += count;
+        reader.both().for_each(|key| add(&mut by_reader, &key, count));
         self.open.fetch_add(count, Ordering::Relaxed);
         Some(Held { budget: self, reader, count })
     }
 
-    /// Holds all of `count` or nothing. A client that holds nothing yet gets up to `count_min` until twice the limit is reached.
-    fn try_hold(&'static self, reader: u64, count: usize, count_min: usize) -> Option<Held> {
+    /// Holds all of `count` or nothing. A client that holds nothing yet gets up to `count_min` until twice the limit is reached,
+    /// or until its user has used half of what its share leaves to others.
+    fn try_hold(&'static self, reader: Keys, count: usize, count_min: usize) -> Option<Held> {
         let mut by_reader = self.by_reader.lock();
-        let own = by_reader.get(&reader).copied().unwrap_or(0);
+        let (own, of_user) = reader.look_up(&by_reader);
         let all = self.open.load(Ordering::Relaxed) + count;
-        let fits = own + count <= self.max / 2 && all <= self.max;
-        if !fits && (own > 0 || count > count_min || all > 2 * self.max) {
+        let fits = own + count <= self.max / 2 && of_user + count <= user_share(self.max) && all <= self.max;
+        let is_user_full = of_user + count > user_share(self.max).midpoint(self.max);
+        if !fits && (own > 0 || count > count_min || is_user_full || all > 2 * self.max) {
             return None;
         }
-        by_reader.insert(reader, own + count);
+        reader.both().for_each(|key| add(&mut by_reader, &key, count));
         self.open.fetch_add(count, Ordering::Relaxed);
         Some(Held { budget: self, reader, count })
     }
@@ -97,10 +122,11 @@ impl Budget {
 impl Reader {
     /// A client. `host` is its IP address.
     pub fn client(principal: &Principal, host: &str) -> Self {
-        Self(Some(FILES.names.hash_one((&*principal.name, host))))
+        let user = (!principal.is_anonymous()).then(|| FILES.names.hash_one(&*principal.name));
+        Self(Some(Keys { client: FILES.names.hash_one((user, host)), user }))
     }
 
-    /// How many files its next response can refer to. One client can use half of all.
+    /// How many files its next response can refer to. One client can use half of all, and one user three quarters.
     pub fn files_left(self) -> usize {
         FILES.left(self)
     }
@@ -143,11 +169,7 @@ impl Drop for Held {
     fn drop(&mut self) {
         let mut by_reader = self.budget.by_reader.lock();
         self.budget.open.fetch_sub(self.count, Ordering::Relaxed);
-        if let Some(left) =
-            by_reader.remove(&self.reader).map(|own| own - self.count).filter(|left| *left > 0)
-        {
-            by_reader.insert(self.reader, left);
-        }
+        self.reader.both().for_each(|key| subtract(&mut by_reader, &key, self.count));
     }
 }
 
@@ -158,11 +180,11 @@ mod tests {
     #[test]
     fn fetches_wait_only_within_the_share_of_their_client_but_a_newcomer_can() {
         let budget: &'static Budget = Box::leak(Box::new(Budget::new(100)));
-        let hold = |reader, count| budget.try_hold(reader, count, 10);
+        let hold = |client, count| budget.try_hold(Keys { client, user: None }, count, 10);
         let held = [hold(1, 30), hold(1, 21), hold(1, 20), hold(2, 50), hold(3, 11), hold(3, 10), hold(3, 1)];
         assert_eq!(held.each_ref().map(Option::is_some), [true, false, true, true, false, true, false]);
         let newcomers: Vec<_> = (4..100).filter_map(|reader| hold(reader, 10)).collect();
-        assert_eq!(newcomers.len(), 9, "one user can have many addresses");
+        assert_eq!(newcomers.len(), 9, "a stranger can have many addresses");
         drop((held, newcomers));
         assert!(hold(3, 50).is_some() && budget.by_reader.lock().is_empty());
     }
@@ -179,12 +201,26 @@ mod tests {
     #[test]
     fn clients_that_do_not_read_keep_neither_all_files_nor_others_out() {
         let files: &'static Budget = Box::leak(Box::new(Budget::new(100)));
-        let [one, two, three] = [1, 2, 3].map(|key| Reader(Some(key)));
+        let [one, two, three] = [1, 2, 3].map(|client| Reader(Some(Keys { client, user: None })));
         let first = files.hold(one, files.left(one));
         assert_eq!([one, two].map(|reader| files.left(reader)), [0, 50]);
         let second = files.hold(two, 50);
         assert_eq!([one, two, three, Reader::default()].map(|reader| files.left(reader)), [0, 0, 1, 50]);
         drop((first, second));
         assert!(files.left(one) == 50 && files.by_reader.lock().is_empty());
+    }
+
+    #[test]
+    fn a_user_with_many_addresses_leaves_files_and_waits_to_others() {
+        let budget: &'static Budget = Box::leak(Box::new(Budget::new(1_000)));
+        let reader = |user: &str, host: usize| Reader::client(&Principal::user(user), &host.to_string());
+        let wait = |reader: Reader, count| budget.try_hold(reader.0?, count, 10);
+        let mut held: Vec<_> = (0..250).filter_map(|host| wait(reader("eve", host), 50)).collect();
+        assert_eq!([reader("eve", 0), reader("bob", 0)].map(|reader| budget.left(reader)), [0, 250]);
+        held.extend((0..250).filter_map(|host| wait(reader("eve", host), 10)));
+        assert_eq!(budget.open.load(Ordering::Relaxed), 870);
+        assert!(wait(reader("bob", 0), 130).is_some());
+        drop(held);
+        assert!(budget.by_reader.lock().is_empty());
     }
 }

@@ -1,17 +1,16 @@
 //! Limits memory that connections keep for as long as their clients like: requests that arrive slowly, and requests that wait.
 //!
 //! Nobody waits for this memory, because a few clients could then stop all others. At the limit, the connection that has held its part for
-//! the longest time is closed. If some clients hold very much, it is a connection of the one that holds the most. A client is a user at
-//! one address, written as the address, a space and the user. A user with more than three quarters at all its addresses goes first.
+//! the longest time is closed. If some clients hold very much, it is a connection of the one that holds the most. A user with more
+//! than three quarters at all its addresses goes first.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use super::turns::user_share;
+use super::asker::{Asker, user_share};
 
 /// A client holds very much if it has more than this part of the limit.
 pub(super) const LARGE_SHARE: usize = 16;
@@ -25,7 +24,7 @@ struct Accounts {
     next_number: u64,
     bytes: usize,
     /// Without clients that hold nothing.
-    by_client: HashMap<Arc<str>, Account>,
+    by_client: HashMap<Asker, Account>,
 }
 
 #[derive(Debug, Default)]
@@ -39,7 +38,7 @@ struct Account {
 #[derive(Debug)]
 pub struct Holding {
     holdings: &'static Holdings,
-    client: Arc<str>,
+    client: Asker,
     number: u64,
 }
 
@@ -48,7 +47,7 @@ impl Holdings {
     /// Also returns how many connections it has closed.
     pub(super) fn take(
         &'static self,
-        client: &Arc<str>,
+        client: &Asker,
         close: &CancellationToken,
         bytes: usize,
         bytes_max: usize,
@@ -57,7 +56,7 @@ impl Holdings {
         let number = accounts.next_number;
         accounts.next_number += 1;
         accounts.bytes += bytes;
-        let account = accounts.by_client.entry(Arc::clone(client)).or_default();
+        let account = accounts.by_client.entry(client.clone()).or_default();
         account.bytes += bytes;
         account.parts.insert(number, (bytes, close.clone()));
         let mut closed = 0;
@@ -67,10 +66,10 @@ impl Holdings {
             closed += usize::from(!close.is_cancelled());
             close.cancel();
         }
-        (Holding { holdings: self, client: Arc::clone(client), number }, closed)
+        (Holding { holdings: self, client: client.clone(), number }, closed)
     }
 
-    pub(super) fn bytes_of(&self, client: &str) -> usize {
+    pub(super) fn bytes_of(&self, client: &Asker) -> usize {
         self.0.lock().by_client.get(client).map_or(0, |account| account.bytes)
     }
 
@@ -82,20 +81,20 @@ impl Holdings {
 impl Accounts {
     /// Looks at every client, but only at the limit, and each time costs somebody a connection.
     fn make_room(&mut self, bytes_max: usize) -> Option<CancellationToken> {
-        let mut by_user = HashMap::<&str, usize>::new();
+        let mut by_user = HashMap::<_, usize>::new();
         for (client, account) in &self.by_client {
-            *by_user.entry(user_of(client)).or_default() += account.bytes;
+            *by_user.entry(client.user()).or_default() += account.bytes;
         }
         let oldest = self.by_client.iter().filter_map(|(client, account)| {
             let excess_bytes = account.bytes.saturating_sub(bytes_max / LARGE_SHARE);
-            let is_greedy = by_user.get(user_of(client)).is_some_and(|bytes| *bytes > user_share(bytes_max));
-            Some((is_greedy, excess_bytes, Reverse(*account.parts.first_key_value()?.0), client))
+            let is_greedy = by_user.get(&client.user()).is_some_and(|bytes| *bytes > user_share(bytes_max));
+            Some(((is_greedy, excess_bytes, Reverse(*account.parts.first_key_value()?.0)), client))
         });
-        let (_, _, Reverse(number), client) = oldest.max()?;
-        self.remove(&Arc::clone(client), number)
+        let ((_, _, Reverse(number)), client) = oldest.max_by_key(|(rank, _)| *rank)?;
+        self.remove(&client.clone(), number)
     }
 
-    fn remove(&mut self, client: &str, number: u64) -> Option<CancellationToken> {
+    fn remove(&mut self, client: &Asker, number: u64) -> Option<CancellationToken> {
         let account = self.by_client.get_mut(client)?;
         let (bytes, close) = account.parts.remove(&number)?;
         account.bytes -= bytes;
@@ -105,10 +104,6 @@ impl Accounts {
         }
         Some(close)
     }
-}
-
-fn user_of(client: &str) -> &str {
-    client.split_once(' ').map_or(client, |(_, user)| user)
 }
 
 impl Drop for Holding {
@@ -126,7 +121,7 @@ mod tests {
         let holdings: &'static Holdings = Box::leak(Box::default());
         let held = parts.map(|(client, bytes)| {
             let close = CancellationToken::new();
-            (holdings.take(&client.into(), &close, bytes, 100), close)
+            (holdings.take(&Asker::from_broker(client), &close, bytes, 100), close)
         });
         let closed = held.each_ref().map(|(_, close)| close.is_cancelled());
         drop(held);
@@ -151,9 +146,9 @@ mod tests {
 
     #[test]
     fn a_user_with_little_at_each_of_many_addresses_makes_room() {
-        let names: [String; 20] = std::array::from_fn(|number| format!("10.0.0.{number} User:eve"));
+        let names: [String; 20] = std::array::from_fn(|number| format!("eve@10.0.0.{number}"));
         let mut parts = names.each_ref().map(|name| (name.as_str(), 5));
-        parts[0] = ("10.0.0.0 User:bob", 10);
+        parts[0] = ("bob@10.0.0.0", 10);
         assert_eq!(closed(parts), std::array::from_fn(|number| number == 1));
     }
 

@@ -5,6 +5,7 @@
 //! | `properties` | Kafka's properties as they apply to one listener |
 //! | `protocol` | with or without TLS, with or without SASL |
 //! | `principal` | who a client is |
+//! | [`asker`] | whose share of a limit a request uses: a user, and one of its addresses |
 //! | `credentials` | SCRAM credentials and delegation tokens from the metadata |
 //! | `tokens` | the passwords of delegation tokens |
 //! | `publish` | updates credentials when the metadata changes |
@@ -26,6 +27,7 @@
 //! | `doors` | the rights of callers who have not identified themselves |
 //! | [`http`] | TLS on the HTTP port |
 
+pub mod asker;
 mod authority;
 mod check;
 mod cluster_secret;

@@ -3,24 +3,25 @@
 //! The size of an answer is not known before it is built. So, at `ottla.network.memory.bytes`, a request waits if its client (a user at
 //! one address) has an unread answer of the same API on any connection. The API counts because many programs can share a user and an
 //! address. All other requests are carried out. If there are so many clients that their answers still reach twice the limit, each new
-//! answer closes the connections whose answers have been unread for the longest time.
+//! answer closes the connections whose answers have been unread for the longest time, beginning with those of a user who alone is
+//! above the limit.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
-use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
 
-use super::entrance::network;
+use super::asker::{Asker, Usage, user_share};
 use super::holdings::{Holding, Holdings, LARGE_SHARE};
 use super::memory::{COUNTED_BYTES_MIN, Charge};
 use super::{Memory, Principal};
 
 /// A client, and the code of an API.
-type Account = (Arc<str>, i16);
+type Account = (Asker, i16);
 
 #[derive(Debug)]
 struct UnreadAnswer {
+    client: Asker,
     bytes: usize,
     close: CancellationToken,
 }
@@ -33,11 +34,39 @@ pub(super) struct Ledger {
     answers: BTreeMap<u64, UnreadAnswer>,
     /// Of `answers`.
     bytes: usize,
+    /// Whose those bytes are.
+    usage: Usage,
     /// How many answers are in memory; never 0.
     counts: HashMap<Account, usize>,
 }
 
+impl Ledger {
+    fn remove(&mut self, number: u64) -> Option<UnreadAnswer> {
+        let answer = self.answers.remove(&number)?;
+        self.bytes -= answer.bytes;
+        self.usage.subtract(&answer.client, answer.bytes);
+        Some(answer)
+    }
+
+    /// Gives up the oldest answer. If a user alone has more than `bytes_max`, it is one of that user.
+    fn make_room(&mut self, bytes_max: usize) -> Option<UnreadAnswer> {
+        let greedy = self.usage.user_above(bytes_max);
+        let mut oldest_first = self.answers.iter();
+        let (&number, _) =
+            oldest_first.find(|(_, answer)| greedy.is_none() || answer.client.user() == greedy)?;
+        self.remove(number)
+    }
+}
+
 impl Memory {
+    /// Whether a client has so little unread that it gets answers while others have used up the memory. Connections are closed at twice
+    /// the limit, so a user's addresses together get only its share of that.
+    pub(super) fn has_little_unread(&self, client: &Asker) -> bool {
+        let usage = &self.ledger.lock().usage;
+        usage.of_client(client) <= self.max() / LARGE_SHARE
+            && usage.of_user(client) < user_share(self.max().saturating_mul(2))
+    }
+
     /// Whether unread answers alone have reached the limit.
     pub(super) fn is_full_of_answers(&self) -> bool {
         self.ledger.lock().bytes >= self.max()
@@ -48,20 +77,19 @@ impl Memory {
 #[derive(Debug)]
 pub struct Recipient {
     memory: &'static Memory,
-    client: Arc<str>,
+    client: Asker,
     close: CancellationToken,
 }
 
 impl Recipient {
     /// `close` is cancelled when the connection has to give its memory back.
     pub fn new(memory: &'static Memory, user: &Principal, address: IpAddr, close: CancellationToken) -> Self {
-        Self { memory, client: format!("{} {user}", network(address)).into(), close }
+        Self { memory, client: Asker::new(user, address), close }
     }
 
     /// Whether a request of this API has to wait until the client has read earlier answers.
     pub fn must_wait(&self, api: i16) -> bool {
-        self.memory.is_full()
-            && self.memory.ledger.lock().counts.contains_key(&(Arc::clone(&self.client), api))
+        self.memory.is_full() && self.memory.ledger.lock().counts.contains_key(&(self.client.clone(), api))
     }
 
     /// Whether the connection has been told to close, and memory is short.
@@ -101,7 +129,7 @@ impl Recipient {
         if bytes < COUNTED_BYTES_MIN {
             return None;
         }
-        Some(AnswerCharge::new(self.memory, bytes, &self.close, Some((Arc::clone(&self.client), api))))
+        Some(AnswerCharge::new(self.memory, bytes, &self.close, &self.client, Some(api)))
     }
 }
 
@@ -121,20 +149,22 @@ impl AnswerCharge {
         memory: &'static Memory,
         bytes: usize,
         close: &CancellationToken,
-        account: Option<Account>,
+        client: &Asker,
+        api: Option<i16>,
     ) -> Self {
+        let account = api.map(|api| (client.clone(), api));
         let mut ledger = memory.ledger.lock();
         while ledger.bytes / 2 >= memory.max()
-            && let Some((_, oldest)) = ledger.answers.pop_first()
+            && let Some(oldest) = ledger.make_room(memory.max())
         {
-            ledger.bytes -= oldest.bytes;
             memory.stalled.add(usize::from(!oldest.close.is_cancelled()));
             oldest.close.cancel();
         }
         let number = ledger.next_number;
         ledger.next_number += 1;
         ledger.bytes += bytes;
-        ledger.answers.insert(number, UnreadAnswer { bytes, close: close.clone() });
+        ledger.usage.add(client, bytes);
+        ledger.answers.insert(number, UnreadAnswer { client: client.clone(), bytes, close: close.clone() });
         if let Some(account) = &account {
             *ledger.counts.entry(account.clone()).or_default() += 1;
         }
@@ -145,9 +175,7 @@ impl AnswerCharge {
 impl Drop for AnswerCharge {
     fn drop(&mut self) {
         let mut ledger = self.memory.ledger.lock();
-        if let Some(answer) = ledger.answers.remove(&self.number) {
-            ledger.bytes -= answer.bytes;
-        }
+        ledger.remove(self.number);
         let Some(account) = &self.account else { return };
         match ledger.counts.get_mut(account) {
             Some(count) if *count > 1 => *count -= 1,
@@ -196,5 +224,24 @@ mod tests {
         assert_eq!(all.each_ref().map(|one| one.close.is_cancelled()), [true, true, false, false]);
         drop(held);
         assert_eq!((all[0].memory.held(), all[0].memory.ledger.lock().bytes), (0, 0));
+    }
+
+    #[test]
+    fn a_user_with_unread_answers_at_many_addresses_makes_room_first() {
+        let [bob] = recipients([1]);
+        let eve = |host| {
+            Recipient::new(
+                bob.memory,
+                &Principal::user("eve"),
+                [10, 0, 0, host].into(),
+                CancellationToken::new(),
+            )
+        };
+        let of_eve: Vec<_> = (0..20).map(eve).collect();
+        let held: Vec<_> =
+            [&bob].into_iter().chain(&of_eve).map(|one| one.charge(15, BYTES_MAX / 5)).collect();
+        assert!(!bob.close.is_cancelled() && of_eve[0].close.is_cancelled());
+        drop(held);
+        assert!(bob.memory.ledger.lock().usage.is_empty());
     }
 }

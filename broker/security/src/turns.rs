@@ -1,8 +1,9 @@
 //! Lets clients take turns with work that a few bytes of a request can make expensive, so that one client does not delay the others.
+//!
+//! A request waits behind those of its own client, then behind those of its user, and only then behind other users. So more addresses
+//! give a user no more turns.
 
 use std::collections::HashMap;
-use std::fmt::Display;
-use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Wake, Waker};
@@ -10,8 +11,8 @@ use std::task::{Context, Poll, Wake, Waker};
 use parking_lot::Mutex;
 use tokio::sync::{AcquireError, Notify, OwnedSemaphorePermit, Semaphore};
 
-use crate::entrance::network;
-use crate::principal::ANONYMOUS;
+pub use crate::asker::Asker;
+use crate::asker::user_share;
 
 /// Semaphores of clients that are kept before those that nobody uses are forgotten.
 const SEMAPHORES_KEPT: usize = 1_000;
@@ -27,31 +28,8 @@ const CHANGES_MAX: usize = 32;
 const CHANGES_PER_CLIENT_MAX: usize = 4;
 /// KiB of requests of one client that can wait for their turns.
 const WAITING_KIB_MAX: u32 = 32 * 1024;
-
-/// Who waits in one queue: a user at one address.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Asker {
-    user: String,
-    host: String,
-}
-
-impl Asker {
-    /// `user`: a principal; `host`: its IP address.
-    pub fn new(user: impl Display, host: impl Display) -> Self {
-        Self { user: user.to_string(), host: host.to_string() }
-    }
-
-    /// A client that has not logged in yet. All IPv6 addresses of one network are one client.
-    pub fn stranger(address: IpAddr) -> Self {
-        Self::new("", network(address))
-    }
-
-    /// Its user at all addresses. `None`: it has not signed in, so it can be anybody.
-    fn everywhere(&self) -> Option<Self> {
-        let is_anybody = self.user.is_empty() || self.user.strip_prefix("User:") == Some(ANONYMOUS);
-        (!is_anybody).then(|| Self::new(&self.user, ""))
-    }
-}
+/// And those of one user: its share of the default `ottla.network.memory.bytes`.
+const WAITING_KIB_OF_USER_MAX: usize = 192 * 1024;
 
 /// A semaphore for each client. Those that nobody uses are forgotten.
 #[derive(Debug)]
@@ -80,11 +58,20 @@ impl ByAsker {
         semaphores.insert(asker.clone(), Arc::downgrade(&semaphore));
         semaphore
     }
-}
 
-/// The part of a node's limit that one user can have: three quarters. If all applications share a user, they lose little.
-pub(super) fn user_share(all: usize) -> usize {
-    all - all / 4
+    /// Takes permits of the asker's user. `None`: it has too few left. A client that has not signed in needs none.
+    fn try_with_user(&self, asker: &Asker, permits: u32, other: OwnedSemaphorePermit) -> Option<Taken> {
+        let of_user = asker.everywhere().map(|user| self.of(&user).try_acquire_many_owned(permits));
+        Some(Taken { _permit: other, _of_user: of_user.transpose().ok()? })
+    }
+
+    /// Waits for a permit of the asker's user, if it has signed in.
+    async fn wait_as_user(&self, asker: &Asker) -> Result<Option<OwnedSemaphorePermit>, AcquireError> {
+        match asker.everywhere() {
+            Some(user) => self.of(&user).acquire_owned().await.map(Some),
+            None => Ok(None),
+        }
+    }
 }
 
 /// Permits of a whole node. A user who has signed in leaves a quarter of them to others, however many addresses it has.
@@ -94,10 +81,10 @@ pub struct Capacity {
     users: ByAsker,
 }
 
-/// Permits of a [`Capacity`]. They are free again when this is dropped.
+/// Permits of a node or a client, and as many of the user. They are free again when this is dropped.
 #[derive(Debug)]
 pub struct Taken {
-    _of_all: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
     _of_user: Option<OwnedSemaphorePermit>,
 }
 
@@ -110,21 +97,13 @@ impl Capacity {
     /// `None`: the node or the user has too few left.
     pub fn try_take(&self, asker: &Asker, permits: usize) -> Option<Taken> {
         let permits = u32::try_from(permits).ok()?;
-        let of_user = asker.everywhere().map(|user| self.users.of(&user).try_acquire_many_owned(permits));
-        let of_user = of_user.transpose().ok()?;
-        Some(Taken {
-            _of_all: Arc::clone(&self.all).try_acquire_many_owned(permits).ok()?,
-            _of_user: of_user,
-        })
+        self.users.try_with_user(asker, permits, Arc::clone(&self.all).try_acquire_many_owned(permits).ok()?)
     }
 
     /// Waits for one permit. What exceeds a user's share waits in the user's own queue, where it is not ahead of others.
     pub async fn take(&self, asker: &Asker) -> Result<Taken, AcquireError> {
-        let of_user = match asker.everywhere() {
-            Some(user) => Some(self.users.of(&user).acquire_owned().await?),
-            None => None,
-        };
-        Ok(Taken { _of_all: Arc::clone(&self.all).acquire_owned().await?, _of_user: of_user })
+        let of_user = self.users.wait_as_user(asker).await?;
+        Ok(Taken { _permit: Arc::clone(&self.all).acquire_owned().await?, _of_user: of_user })
     }
 }
 
@@ -150,6 +129,8 @@ pub struct Turns {
     queues: ByAsker,
     /// A permit for each KiB of requests that wait.
     waiting: ByAsker,
+    /// The same for each user.
+    waiting_of_users: ByAsker,
 }
 
 impl Default for Turns {
@@ -195,12 +176,13 @@ impl Turns {
             turn: Capacity { users, ..Capacity::new(at_once) },
             queues: ByAsker::new(of_one_client),
             waiting: ByAsker::new(WAITING_KIB_MAX as usize),
+            waiting_of_users: ByAsker::new(WAITING_KIB_OF_USER_MAX),
         }
     }
 
     /// Waits for a place in the client's own queue, and then for a turn. The turn ends with the permits.
     pub async fn take(&self, asker: &Asker) -> Result<Turn, AcquireError> {
-        Ok((self.first_in_queue(asker).await?, self.turn.take(asker).await?))
+        Ok((self.first_in_queue(asker).await?, self.next(asker).await?))
     }
 
     /// Runs work that both computes and waits for its client, such as a TLS handshake. Each step needs a turn; waiting does not.
@@ -229,17 +211,31 @@ impl Turns {
         self.queues.of(asker).acquire_owned().await
     }
 
-    /// Counts the bytes of a request that waits, until the permit is dropped. `None`: too much of this client waits already. A request
-    /// may be larger than the limit if it is the only one.
-    pub fn wait_with(&self, asker: &Asker, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        let kib = u32::try_from(bytes / 1024 + 1).unwrap_or(WAITING_KIB_MAX).min(WAITING_KIB_MAX);
-        self.waiting.of(asker).try_acquire_many_owned(kib).ok()
+    /// Waits for a place in the client's queue and then in its user's. This is for work that waits for its turn somewhere else.
+    pub async fn first_of_user(&self, asker: &Asker) -> Result<Taken, AcquireError> {
+        let of_client = self.first_in_queue(asker).await?;
+        Ok(Taken { _permit: of_client, _of_user: self.turn.users.wait_as_user(asker).await? })
     }
 
-    /// Waits for the next turn. It ends with the permit.
-    pub async fn next(&self) -> Result<OwnedSemaphorePermit, AcquireError> {
-        Arc::clone(&self.turn.all).acquire_owned().await
+    /// Counts the bytes of a request that waits, until the result is dropped. `None`: too much of this client or of its user waits
+    /// already. A request may be larger than the client's limit if it is the only one.
+    pub fn wait_with(&self, asker: &Asker, bytes: usize) -> Option<Taken> {
+        self.waiting_of_users.try_with_user(asker, waiting_kib(bytes), self.count_for_client(asker, bytes)?)
     }
+
+    /// Like [`Self::wait_with`], for callers that limit users with a [`Capacity`] of their own.
+    pub fn count_for_client(&self, asker: &Asker, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        self.waiting.of(asker).try_acquire_many_owned(waiting_kib(bytes)).ok()
+    }
+
+    /// Waits for the next turn, first behind the user's other addresses. It ends when the result is dropped.
+    pub async fn next(&self, asker: &Asker) -> Result<Taken, AcquireError> {
+        self.turn.take(asker).await
+    }
+}
+
+fn waiting_kib(bytes: usize) -> u32 {
+    u32::try_from(bytes / 1024 + 1).unwrap_or(WAITING_KIB_MAX).min(WAITING_KIB_MAX)
 }
 
 #[cfg(test)]
@@ -250,14 +246,15 @@ mod tests {
     use tokio::sync::watch;
 
     use super::*;
+    use crate::asker::tests::asker;
 
     #[test]
     fn one_client_does_not_have_all_turns() {
         let turns = Turns::new(3, 2);
-        let (alice, bob) = (Asker::new("User:alice", "10.0.0.1"), Asker::new("User:bob", "10.0.0.1"));
+        let (alice, bob) = (asker("alice", 1), asker("bob", 1));
         let begin = |asker: &Asker| {
             let place = turns.first_in_queue(asker).now_or_never()?.unwrap();
-            Some((place, turns.next().now_or_never()?.unwrap()))
+            Some((place, turns.next(asker).now_or_never()?.unwrap()))
         };
         let of_alice = [begin(&alice), begin(&alice)];
         assert!(of_alice.iter().all(Option::is_some) && begin(&alice).is_none());
@@ -298,36 +295,66 @@ mod tests {
     #[test]
     fn long_waits_from_many_addresses_do_not_hold_up_another_client() {
         let turns = Turns::for_waits();
-        let begin = |user: &str, host: usize| turns.take(&Asker::new(user, host)).now_or_never();
-        let of_eve: Vec<_> = (0..1_000).filter_map(|number| begin("User:eve", number % 10)).collect();
+        let begin = |user: &str, host: u8| turns.take(&asker(user, host)).now_or_never();
+        let of_eve: Vec<_> = (0..10).cycle().take(1_000).filter_map(|host| begin("eve", host)).collect();
         assert_eq!(of_eve.len(), 10 * WAITS_PER_CLIENT_MAX);
-        assert!(begin("User:bob", 0).is_some());
+        assert!(begin("bob", 0).is_some());
     }
 
     #[test]
     fn a_user_with_many_addresses_leaves_a_quarter_to_others() {
-        let bob = Asker::new("User:bob", 0);
-        for (user, expected) in [("User:eve", 24), ("User:ANONYMOUS", 32), ("", 32)] {
+        let bob = asker("bob", 0);
+        for (user, expected) in [("eve", 24), ("ANONYMOUS", 32), ("", 32)] {
             let (turns, capacity) = (Turns::new(32, 8), Capacity::new(64));
-            let askers = || (0..100).map(|host| Asker::new(user, host));
+            let at = |host| {
+                if user.is_empty() { Asker::stranger([10, 0, 0, host].into()) } else { asker(user, host) }
+            };
+            let askers = || (0..100).map(at);
             let begun: Vec<_> = askers().filter_map(|asker| turns.take(&asker).now_or_never()).collect();
             let taken: Vec<_> = askers().filter_map(|asker| capacity.try_take(&asker, 2)).collect();
             assert_eq!((begun.len(), taken.len()), (expected, expected), "{user}");
             assert_eq!(turns.take(&bob).now_or_never().is_some(), expected < 32);
             assert_eq!(capacity.try_take(&bob, 16).is_some(), expected < 32);
             drop(taken);
-            assert!(capacity.try_take(&Asker::new(user, 0), 48).is_some());
+            assert!(capacity.try_take(&at(0), 48).is_some());
         }
     }
 
     #[test]
     fn only_so_much_of_a_client_waits() {
         let turns = Turns::default();
-        let (alice, bob) = (Asker::new("User:alice", "10.0.0.1"), Asker::new("User:bob", "10.0.0.1"));
+        let (alice, bob) = (asker("alice", 1), asker("bob", 1));
         let first = turns.wait_with(&alice, 30 << 20);
         assert!(first.is_some() && turns.wait_with(&alice, 3 << 20).is_none());
         assert!(turns.wait_with(&bob, 3 << 20).is_some());
         drop(first);
         assert!(turns.wait_with(&alice, 100 << 20).is_some(), "one request can always wait");
+    }
+
+    #[tokio::test]
+    async fn a_user_with_many_addresses_gets_no_more_turns_and_its_addresses_alternate() {
+        let (turns, order) = (Turns::default(), Mutex::new(Vec::new()));
+        let work = async |client: Asker| {
+            let _first = turns.first_in_queue(&client).await;
+            for _ in 0..2 {
+                let _turn = turns.next(&client).await;
+                order.lock().push(client.clone());
+                tokio::task::yield_now().await;
+            }
+        };
+        let (eve, bob) = (|host| asker("eve", host), asker("bob", 0));
+        futures_util::future::join_all((0..20).map(eve).chain([bob.clone()]).map(work)).await;
+        assert_eq!(order.lock()[..6], [eve(0), bob.clone(), eve(1), bob, eve(2), eve(3)]);
+    }
+
+    #[test]
+    fn only_so_much_of_a_user_waits() {
+        for (user, expected) in [("eve", (6, 1)), ("ANONYMOUS", (50, 50))] {
+            let (turns, askers) = (Turns::default(), || (0..50).map(|host| asker(user, host)));
+            let waiting: Vec<_> = askers().filter_map(|one| turns.wait_with(&one, 30 << 20)).collect();
+            let first: Vec<_> = askers().filter_map(|one| turns.first_of_user(&one).now_or_never()).collect();
+            assert_eq!((waiting.len(), first.len()), expected);
+            assert!(turns.wait_with(&asker("bob", 0), 30 << 20).is_some());
+        }
     }
 }

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::Memory;
+use super::asker::Asker;
 use super::memory::{STALL_BYTES, STALL_LOOK};
 use super::recipient::AnswerCharge;
 
@@ -56,23 +57,23 @@ impl Unread {
 
     /// Counts a part of an answer until all its bytes are written. `None`: there is no memory for it. If the client has read its
     /// earlier answers, it gets one even when memory is low.
-    pub fn hold(self: &Arc<Self>, bytes: Bytes) -> Option<Bytes> {
-        self.has_room().then(|| self.count(bytes))
+    pub fn hold(self: &Arc<Self>, client: &Asker, bytes: Bytes) -> Option<Bytes> {
+        self.has_room(client).then(|| self.count(client, bytes))
     }
 
     /// Whether there is memory for another answer.
-    pub fn has_room(&self) -> bool {
+    pub fn has_room(&self, client: &Asker) -> bool {
         let has_some = self.held_bytes.load(Ordering::Relaxed) > 0;
-        !(has_some && self.memory.is_full())
+        !(has_some && self.memory.is_full()) || self.memory.has_little_unread(client)
     }
 
-    /// Whether the unread answers of all connections have reached the limit.
-    pub fn is_node_full(&self) -> bool {
-        self.memory.is_full_of_answers()
+    /// Whether the unread answers of all connections have reached the limit, and the client or its user has a large part in that.
+    pub fn has_filled_node(&self, client: &Asker) -> bool {
+        self.memory.is_full_of_answers() && !self.memory.has_little_unread(client)
     }
 
     /// Like [`Self::hold`], for the later parts of an answer that has begun.
-    pub fn count(self: &Arc<Self>, bytes: Bytes) -> Bytes {
+    pub fn count(self: &Arc<Self>, client: &Asker, bytes: Bytes) -> Bytes {
         if bytes.is_empty() {
             return bytes;
         }
@@ -80,7 +81,7 @@ impl Unread {
         if !self.is_watched.swap(true, Ordering::SeqCst) {
             tokio::spawn(Arc::clone(self).watch());
         }
-        let charge = AnswerCharge::new(self.memory, bytes.len(), &self.stalled, None);
+        let charge = AnswerCharge::new(self.memory, bytes.len(), &self.stalled, client, None);
         Bytes::from_owner(Part { bytes, unread: Arc::clone(self), _charge: charge })
     }
 
@@ -134,6 +135,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::asker::tests::asker;
 
     fn memory(max: usize) -> &'static Memory {
         let memory: &'static Memory = Box::leak(Box::default());
@@ -146,19 +148,22 @@ mod tests {
         let memory = memory(100);
         let [greedy, modest] = [(); 2].map(|()| Arc::new(Unread::new(memory)));
         let part = || Bytes::from_static(&[7; 60]);
-        let mut held = vec![greedy.hold(part()).unwrap(), greedy.hold(part()).unwrap()];
+        let mut held = vec![
+            greedy.hold(&Asker::default(), part()).unwrap(),
+            greedy.hold(&Asker::default(), part()).unwrap(),
+        ];
         assert_eq!(memory.held(), 120);
-        assert!(greedy.hold(part()).is_none(), "the memory is full");
-        held.push(modest.hold(part()).unwrap());
-        assert!(modest.hold(part()).is_none());
-        held.push(greedy.count(part()));
-        assert!(Arc::new(Unread::new(memory)).hold(part()).is_some());
+        assert!(greedy.hold(&Asker::default(), part()).is_none(), "the memory is full");
+        held.push(modest.hold(&Asker::default(), part()).unwrap());
+        assert!(modest.hold(&Asker::default(), part()).is_none());
+        held.push(greedy.count(&Asker::default(), part()));
+        assert!(Arc::new(Unread::new(memory)).hold(&Asker::default(), part()).is_some());
         let closed = [&greedy, &modest].map(|unread| unread.stalled.is_cancelled());
         assert_eq!(closed, [true, false], "at twice the limit, the oldest answer makes room");
         assert_eq!(held[0].slice(10..20), [7; 10][..]);
         drop(held);
         assert_eq!(memory.held(), 0);
-        assert!(greedy.hold(part()).is_some());
+        assert!(greedy.hold(&Asker::default(), part()).is_some());
     }
 
     #[tokio::test]
@@ -166,8 +171,8 @@ mod tests {
         let memory = memory(1_000);
         memory.set_stalled_max(Duration::from_millis(1_500));
         let [stalled, slow, done] = [(); 3].map(|()| Arc::new(Unread::new(memory)));
-        let parts =
-            [&stalled, &slow, &done].map(|unread| unread.hold(Bytes::from_static(b"answer")).unwrap());
+        let parts = [&stalled, &slow, &done]
+            .map(|unread| unread.hold(&Asker::default(), Bytes::from_static(b"answer")).unwrap());
         let [_stalled, _slow, last] = parts;
         drop(last);
         while !stalled.stalled.is_cancelled() {
@@ -176,5 +181,21 @@ mod tests {
         }
         let given_up = [&stalled, &slow, &done].map(|unread| unread.stalled.is_cancelled());
         assert_eq!(given_up, [true, false, false]);
+    }
+
+    #[tokio::test]
+    async fn a_user_who_reads_nothing_takes_no_answers_away_from_others() {
+        let (memory, part) = (memory(1_000), |bytes| Bytes::from(vec![7; bytes]));
+        let (connection, bob) = (Arc::new(Unread::new(memory)), asker("bob", 0));
+        let of_eve = |host| {
+            let (eve, connection) = (asker("eve", host), Arc::new(Unread::new(memory)));
+            (!connection.has_filled_node(&eve)).then(|| connection.count(&eve, part(100)))
+        };
+        let mut held: Vec<_> = (0..250).filter_map(|_| of_eve(0)).collect();
+        assert_eq!(held.len(), 10);
+        held.extend((1..250).filter_map(of_eve));
+        assert_eq!(held.len(), 15, "its other addresses get some, but not all that there is");
+        held.push(connection.hold(&bob, part(10)).unwrap());
+        assert!(!connection.has_filled_node(&bob) && connection.hold(&bob, part(400)).is_some());
     }
 }

@@ -67,7 +67,7 @@ pub(super) async fn api(
                     .into_response();
             };
             request.extensions_mut().insert(caller);
-            hold(&from.unread, CALLER.scope(asker, next.run(request)).await).await
+            hold(&from.unread, &asker, CALLER.scope(asker.clone(), next.run(request)).await).await
         }
         Err(error) => {
             let is_unknown = error.is_unauthenticated();
@@ -83,10 +83,10 @@ pub(super) async fn api(
 }
 
 /// Counts an answer until the caller has read it: it can have 10 MB. A connection that does not read is closed.
-async fn hold(unread: &Arc<Unread>, response: Response) -> Response {
+async fn hold(unread: &Arc<Unread>, client: &Asker, response: Response) -> Response {
     let (head, body) = response.into_parts();
     // It is complete, and `Json` has limited its size.
-    let held = to_bytes(body, usize::MAX).await.ok().and_then(|bytes| unread.hold(bytes));
+    let held = to_bytes(body, usize::MAX).await.ok().and_then(|bytes| unread.hold(client, bytes));
     match held {
         Some(bytes) => Response::from_parts(head, Body::from(bytes)),
         None => {
@@ -177,7 +177,8 @@ mod tests {
         let memory: &'static Memory = Box::leak(Box::default());
         memory.set_max(100);
         let unread = Arc::new(Unread::new(memory));
-        let answer = || hold(&unread, Response::new(Body::from(vec![7; 100])));
+        let client = Asker::default();
+        let answer = || hold(&unread, &client, Response::new(Body::from(vec![7; 100])));
         let first = answer().await;
         assert_eq!((first.status().as_u16(), memory.held()), (200, 100));
         assert_eq!(answer().await.status().as_u16(), 503);

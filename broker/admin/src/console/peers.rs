@@ -50,7 +50,7 @@ impl Peers {
         request: &R,
         version: i16,
     ) -> Result<R::Response, AskError> {
-        let caller = CALLER.try_with(Asker::clone).unwrap_or_else(|_| Asker::new("", "console"));
+        let caller = CALLER.try_with(Asker::clone).unwrap_or_default();
         on_behalf_of(caller, Box::pin(self.ask(context, broker, request, version))).await
     }
 

@@ -16,7 +16,6 @@ use axum::middleware::map_request_with_state;
 use axum::response::Response;
 use futures_util::StreamExt;
 use ottla_api::handlers::authorization::Operation;
-use ottla_api::identity::Identity;
 use ottla_security::entrance::network;
 use ottla_security::turns::{Asker, Capacity, Turns};
 use ottla_security::{GrpcCaller, NodeLogin, Principal, Unread};
@@ -90,7 +89,7 @@ async fn limit(State(clients): State<Arc<Clients>>, request: Request) -> Result<
         let text = "clients that have not authenticated cannot use gRPC reflection";
         return Err(Status::permission_denied(text).into_http());
     }
-    let client = Asker::from(&Identity::new(caller.principal.clone(), network(caller.address.ip())));
+    let client = Asker::new(&caller.principal, caller.address.ip());
     Ok(request.map(|body| Arc::clone(if is_stranger { strangers } else { users }).limit(client, body)))
 }
 
@@ -141,7 +140,7 @@ mod tests {
 
     /// The body, if it has arrived.
     async fn send(unfinished: &Arc<Unfinished>, host: u8, bytes: usize) -> Option<Body> {
-        let client = Asker::from(&Identity::new(Principal::anonymous(), [10, 0, 0, host].into()));
+        let client = Asker::stranger([10, 0, 0, host].into());
         let mut body = Arc::clone(unfinished).limit(client, Body::from(vec![0_u8; bytes]));
         (&mut body).collect().await.is_ok().then_some(body)
     }

@@ -65,7 +65,7 @@ pub(super) async fn take(State(turns): State<Arc<Turns>>, request: Request, next
         Some(caller) if caller.is_node => return next.run(request).await,
         Some(caller) => Asker::new(&caller.principal, caller.address.ip()),
         // The handler refuses it.
-        None => Asker::new("", ""),
+        None => Asker::default(),
     };
     let kind = match request.uri().path() {
         path if BETWEEN_BROKERS.contains(&path) => &turns.between_brokers,

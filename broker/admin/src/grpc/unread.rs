@@ -15,13 +15,14 @@ use hyper::body::Frame;
 use tonic::Status;
 use tonic::service::Routes;
 
+use ottla_security::asker::Asker;
 use ottla_security::{GrpcCaller, Unread};
 
 /// The services that nodes use among themselves. The cluster depends on these answers, so they are counted and never refused.
 const FOR_NODES: [&str; 2] = ["/ottla.controller.", "/ottla.raft."];
 
-/// When unread answers have used up the memory, a larger answer is refused even if it is the first on its connection, because a client
-/// can open hundreds of them. Smaller ones still pass, so that an administrator can find and stop that client.
+/// When unread answers have used up the memory, those who have a large part in that get no larger answer, even if it is the first on its
+/// connection, because a client can open hundreds of them. Smaller ones still pass, because an administrator can be the same client.
 const SMALL_BYTES_MAX: usize = 1 << 20;
 
 /// Marks an answer that counts already.
@@ -36,14 +37,17 @@ pub fn limit_unread(routes: Routes) -> Routes {
 pub(super) async fn limit(request: Request, next: Next) -> Response {
     let caller = request.extensions().get::<GrpcCaller>();
     // Nodes read what they ask for.
-    let unread = caller.filter(|caller| !caller.is_node).map(|caller| Arc::clone(&caller.unread));
+    let of_client = |caller: &GrpcCaller| {
+        (Arc::clone(&caller.unread), Asker::new(&caller.principal, caller.address.ip()))
+    };
+    let unread = caller.filter(|caller| !caller.is_node).map(of_client);
     let is_for_nodes = FOR_NODES.iter().any(|service| request.uri().path().starts_with(service));
     let response = next.run(request).await;
     let is_counted = response.body().is_end_stream() || response.extensions().get::<Counted>().is_some();
-    let Some(unread) = unread.filter(|_| !is_counted) else { return response };
+    let Some((unread, client)) = unread.filter(|_| !is_counted) else { return response };
     let (mut head, rest) = response.into_parts();
     head.extensions.insert(Counted);
-    let mut answer = Answer { first: None, rest, unread, is_for_nodes, is_refused: false };
+    let mut answer = Answer { first: None, rest, unread, client, is_for_nodes, is_refused: false };
     // An answer that is complete becomes bytes now. Otherwise it would stay an object of unknown size until the caller reads.
     answer.first = answer.frame().now_or_never().flatten();
     if answer.is_refused {
@@ -64,6 +68,7 @@ struct Answer {
     first: Option<Result<Frame<Bytes>, axum::Error>>,
     rest: Body,
     unread: Arc<Unread>,
+    client: Asker,
     is_for_nodes: bool,
     is_refused: bool,
 }
@@ -76,10 +81,10 @@ impl Answer {
             Err(trailers) => return trailers,
         };
         if self.is_for_nodes {
-            return Frame::data(self.unread.count(bytes));
+            return Frame::data(self.unread.count(&self.client, bytes));
         }
-        let is_too_large = bytes.len() > SMALL_BYTES_MAX && self.unread.is_node_full();
-        if !is_too_large && let Some(held) = self.unread.hold(bytes) {
+        let is_too_large = bytes.len() > SMALL_BYTES_MAX && self.unread.has_filled_node(&self.client);
+        if !is_too_large && let Some(held) = self.unread.hold(&self.client, bytes) {
             return Frame::data(held);
         }
         (self.rest, self.is_refused) = (Body::empty(), true);
@@ -166,7 +171,14 @@ mod tests {
         memory.set_max(SMALL_BYTES_MAX);
         let first_answer = |bytes: usize| {
             let (rest, unread) = (Body::empty(), Arc::new(Unread::new(memory)));
-            let mut answer = Answer { first: None, rest, unread, is_for_nodes: false, is_refused: false };
+            let mut answer = Answer {
+                first: None,
+                rest,
+                unread,
+                client: Asker::default(),
+                is_for_nodes: false,
+                is_refused: false,
+            };
             answer.hold(Frame::data(vec![7; bytes].into())).into_data().ok()
         };
         let held = first_answer(SMALL_BYTES_MAX + 1).unwrap();

@@ -14,6 +14,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use hyper::body::{Frame, SizeHint};
 use ottla_security::Unread;
+use ottla_security::asker::Asker;
 use tokio::time::{Instant, Sleep};
 
 /// After its login has ended, a stream has this long to tell the client what became of its last records.
@@ -25,21 +26,26 @@ pub(super) fn request(body: Body, ends_at: Option<Instant>) -> Body {
 }
 
 /// An answer to a caller whose login ends at `ends_at`.
-pub(super) fn answer(response: Response, unread: Arc<Unread>, ends_at: Option<Instant>) -> Response {
+pub(super) fn answer(
+    response: Response,
+    unread: Arc<Unread>,
+    client: Asker,
+    ends_at: Option<Instant>,
+) -> Response {
     let is_stream =
         response.size_hint().exact().is_none() && !response.headers().contains_key(CONTENT_LENGTH);
     let ends_at = ends_at.filter(|_| is_stream).and_then(|at| at.checked_add(LAST_ANSWERS_MAX));
-    response.map(|body| Limited::around(body, Some(unread), ends_at))
+    response.map(|body| Limited::around(body, Some((unread, client)), ends_at))
 }
 
 struct Limited {
     inner: Body,
-    unread: Option<Arc<Unread>>,
+    unread: Option<(Arc<Unread>, Asker)>,
     end: Option<Pin<Box<Sleep>>>,
 }
 
 impl Limited {
-    fn around(inner: Body, unread: Option<Arc<Unread>>, ends_at: Option<Instant>) -> Body {
+    fn around(inner: Body, unread: Option<(Arc<Unread>, Asker)>, ends_at: Option<Instant>) -> Body {
         Body::new(Self { inner, unread, end: ends_at.map(|at| Box::pin(tokio::time::sleep_until(at))) })
     }
 }
@@ -62,7 +68,9 @@ impl HttpBody for Limited {
         }
         let next = ready!(Pin::new(&mut self.inner).poll_frame(task));
         Poll::Ready(match (next, &self.unread) {
-            (Some(Ok(frame)), Some(unread)) => Some(Ok(frame.map_data(|bytes| unread.count(bytes)))),
+            (Some(Ok(frame)), Some((unread, client))) => {
+                Some(Ok(frame.map_data(|bytes| unread.count(client, bytes))))
+            }
             (next, _) => next,
         })
     }
@@ -100,7 +108,7 @@ mod tests {
     #[tokio::test]
     async fn a_stream_of_answers_ends_after_the_login_and_a_complete_answer_is_delivered() {
         let first = async |body, ended| {
-            answer(Response::new(body), Arc::default(), Some(ended)).frame().await.unwrap()
+            answer(Response::new(body), Arc::default(), Asker::default(), Some(ended)).frame().await.unwrap()
         };
         assert!(first(open_stream(), Instant::now()).await.is_ok());
         assert!(first(open_stream(), Instant::now() - LAST_ANSWERS_MAX).await.is_err());
@@ -110,7 +118,8 @@ mod tests {
     #[tokio::test]
     async fn each_part_of_an_answer_counts_until_it_is_sent() {
         let memory: &'static Memory = Box::leak(Box::default());
-        let mut body = answer(Response::new(open_stream()), Arc::new(Unread::new(memory)), None);
+        let mut body =
+            answer(Response::new(open_stream()), Arc::new(Unread::new(memory)), Asker::default(), None);
         let part = body.frame().await;
         assert_eq!(memory.held(), 3);
         drop(part);

@@ -10,6 +10,7 @@ use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use ottla_security::HttpSecurity;
+use ottla_security::asker::Asker;
 use serde_json::json;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -96,7 +97,7 @@ impl ClientPort {
         if !caller.is_known {
             self.login.check_host(&head.uri, &head.headers)?;
         }
-        if !from.unread.has_room() {
+        if !from.unread.has_room(&Asker::from(&identity)) {
             // Before the routes act: an answer that we dropped could contain records that count as delivered.
             let message = "clients have not read their earlier responses, and there is no memory for more";
             return Err(Refusal(StatusCode::SERVICE_UNAVAILABLE, message.into()));
@@ -132,7 +133,8 @@ async fn guard(
         Ok(caller) => {
             from.admission.grant();
             let request = Request::from_parts(head, bodies::request(body, caller.ends_at));
-            bodies::answer(next.run(request).await, from.unread, caller.ends_at)
+            let client = Asker::new(&caller.principal, caller.address.ip());
+            bodies::answer(next.run(request).await, from.unread, client, caller.ends_at)
         }
         Err(refusal) => port.refuse(refusal),
     };

@@ -10,6 +10,7 @@ use ottla_coordinator::transaction::{
 use ottla_coordinator_runtime::caller::Caller;
 use ottla_coordinator_runtime::transactions::verification::ADDITION_WAIT_MS_MAX;
 use ottla_metadata::image::MetadataImage;
+use ottla_security::asker::Asker;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::add_partitions_to_txn_request::Transaction;
 use ottla_wire::messages::add_partitions_to_txn_response::{
@@ -22,6 +23,7 @@ use ottla_wire::text::Text;
 use super::authorization::{Access, Operation};
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
+use crate::quotas::WriteCharge;
 
 /// From this version on several transactions are asked about at once.
 const MANY_FROM: i16 = 4;
@@ -74,7 +76,7 @@ pub(super) fn handle(
         return call.exclusive(async move {
             let codes = match refused {
                 Some(codes) => codes,
-                None => carry_out(&context, &caller, version, &asked).await,
+                None => carry_out(&context, &caller, &caller, version, &asked).await,
             };
             let results_by_topic_v3_and_below = by_topic(&asked, &codes)
                 .map(|(name, partitions)| ResultsByTopicV3AndBelow {
@@ -94,17 +96,24 @@ pub(super) fn handle(
     if let Err(code) = context.access(&call).cluster(Operation::ClusterAction) {
         return call.ready(&AddPartitionsToTxnResponse { error_code: code.code(), ..Default::default() });
     }
+    let of_owner = |owner: &Text| WriteCharge::of_owner(&context.quotas, Asker::from_broker(owner));
+    let producer = request.owner.as_ref().map(of_owner).map(Caller::new).unwrap_or_default();
     let answer = async move {
         let asked = request.transactions.into_iter().map(Asked::from);
-        let each = asked.map(|asked| one_of_many(&context, version, asked));
+        let each = asked.map(|asked| one_of_many(&context, &producer, version, asked));
         let results_by_transaction = futures_util::future::join_all(each).await;
         AddPartitionsToTxnResponse { results_by_transaction, ..Default::default() }
     };
     call.exclusive(answer)
 }
 
-async fn one_of_many(context: &BrokerContext, version: i16, asked: Asked) -> ResultsByTransaction {
-    let codes = carry_out(context, &Caller::default(), version, &asked).await;
+async fn one_of_many(
+    context: &BrokerContext,
+    producer: &Caller,
+    version: i16,
+    asked: Asked,
+) -> ResultsByTransaction {
+    let codes = carry_out(context, &Caller::default(), producer, version, &asked).await;
     let topic_results = by_topic(&asked, &codes)
         .map(|(name, partitions)| TopicResult {
             name,
@@ -148,7 +157,13 @@ fn by_topic<'a>(
 }
 
 /// One code a partition, in the order of the request.
-async fn carry_out(context: &BrokerContext, caller: &Caller, version: i16, asked: &Asked) -> Vec<ErrorCode> {
+async fn carry_out(
+    context: &BrokerContext,
+    caller: &Caller,
+    producer: &Caller,
+    version: i16,
+    asked: &Asked,
+) -> Vec<ErrorCode> {
     if let Some(codes) = unknown(&context.image.current(), asked) {
         return codes;
     }
@@ -177,7 +192,7 @@ async fn carry_out(context: &BrokerContext, caller: &Caller, version: i16, asked
         partitions,
         wait_ms_max: if is_version_2 { ADDITION_WAIT_MS_MAX } else { 0 },
     };
-    let error = context.transactions.submit(caller, command).await;
+    let error = context.transactions.submit_for(caller, producer, command).await;
     vec![for_client(error); count]
 }
 

@@ -154,7 +154,7 @@ pub struct Call {
 
 impl From<&Call> for Asker {
     fn from(call: &Call) -> Self {
-        Self::new(&call.principal, &call.client_host)
+        Self::at_host(&call.principal, &call.client_host)
     }
 }
 

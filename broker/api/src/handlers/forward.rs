@@ -155,8 +155,7 @@ mod tests {
     #[tokio::test]
     async fn one_client_has_few_changes_at_the_controller_and_few_large_ones_that_wait() {
         let turns = Turns::for_changes();
-        let requester =
-            |user: &str| Requester { asker: Asker::new(user, "10.0.0.1"), request_bytes: 300_000 };
+        let requester = |user: &str| Requester { asker: Asker::named(user), request_bytes: 300_000 };
         let (eve, bob) = (requester("User:eve"), requester("User:bob"));
         let turn = |requester| Box::pin(Requester::turn(requester, &turns, 0, PATIENCE_MAX));
         let at_controller: Vec<_> = (0..100).map_while(|_| turn(&eve).now_or_never().flatten()).collect();

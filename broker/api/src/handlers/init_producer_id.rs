@@ -90,7 +90,7 @@ async fn of_transactional_id(
         keep_prepared: request.keep_prepared_txn,
         fresh_producer_id: None,
     };
-    let reply = context.transactions.submit_of(&call.caller, Some(&call.client_host), command).await;
+    let reply = context.transactions.submit(&call.caller, command).await;
     let error = for_request_version(reply.error, call.version, PRODUCER_FENCED_SINCE_INIT_PRODUCER_ID);
     InitProducerIdResponse {
         error_code: error.code(),

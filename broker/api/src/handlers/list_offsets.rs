@@ -96,7 +96,8 @@ async fn search(
 ) -> ListOffsetsResponse {
     let (asking, asked) = (Arc::clone(asking), Arc::clone(&request));
     let first = asking.context.searches.first_in_queue(asker).await;
-    let mut turn = asking.context.searches.next().await.ok();
+    let mut turn = asking.context.searches.next(asker).await.ok();
+    let asker = asker.clone();
     let answered = tokio::task::spawn_blocking(move || {
         // The turn lasts as long as the search, even if the client has gone.
         let _first = first;
@@ -105,7 +106,7 @@ async fn search(
         let mut let_others_search = || {
             if began.elapsed() >= TURN_MAX {
                 drop(turn.take());
-                turn = runtime.block_on(asking.context.searches.next()).ok();
+                turn = runtime.block_on(asking.context.searches.next(&asker)).ok();
                 began = Instant::now();
             }
         };

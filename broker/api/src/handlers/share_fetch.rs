@@ -13,6 +13,7 @@ use ottla_coordinator::share_partition::session::{
 use ottla_coordinator::share_partition::{AcquireMode, Wanted};
 use ottla_coordinator_runtime::share::{ShareFetch, SharePartitionAnswer};
 use ottla_metadata::features::SHARE_VERSION;
+use ottla_security::asker::Asker;
 use ottla_wire::encode::Records;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::share_fetch_response::{
@@ -141,9 +142,12 @@ fn begin(
         .collect();
     let connection = client.share.get_or_insert_with(|| context.share.sessions.connected()).id();
     // Only a new session is counted for its client.
-    let owner = match request.share_session_epoch {
-        INITIAL_EPOCH => format!("{}@{}", client.principal, client.host),
-        _ => String::new(),
+    let (owner, user) = match request.share_session_epoch {
+        INITIAL_EPOCH => {
+            let asker = Asker::at_host(&client.principal, &client.host);
+            (asker.to_string(), asker.everywhere().unwrap_or(asker).to_string())
+        }
+        _ => Default::default(),
     };
     let fetch = SessionFetch {
         epoch: request.share_session_epoch,
@@ -152,6 +156,7 @@ fn begin(
         acknowledges,
         connection,
         owner: &owner,
+        user: &user,
     };
     let partitions = context.share.sessions.fetch(&key, fetch).map_err(|code| (code, None))?;
     Ok((key, partitions))

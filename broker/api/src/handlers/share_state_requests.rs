@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ottla_coordinator::share_state::{Command, ReadState, ShareKey};
 use ottla_coordinator_runtime::share::Refused;
+use ottla_security::asker::Asker;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 use uuid::Uuid;
@@ -18,7 +19,7 @@ pub(super) struct StateRequest {
     context: Arc<BrokerContext>,
     permitted: Result<(), ErrorCode>,
     group_id: Text,
-    owner: Option<Text>,
+    owner: Option<Asker>,
 }
 
 impl StateRequest {
@@ -30,7 +31,7 @@ impl StateRequest {
 
     /// For the client that the sending broker has named. States that grow need that client's memory.
     pub(super) fn with_owner(self, owner: Option<&Text>) -> Self {
-        Self { owner: owner.map(Text::detached), ..self }
+        Self { owner: owner.map(|owner| Asker::from_broker(owner)), ..self }
     }
 
     /// Has a command decided; what was read, if it reads.

@@ -75,6 +75,7 @@ async fn commit(
             producer_epoch,
             partitions: vec![TopicPartition { topic: CONSUMER_OFFSETS.into(), partition }],
             add: version >= ADDS_FROM,
+            producer: caller.clone(),
         };
         if let Err(error) = context.transactions.admit_offsets(&replica, &question).await {
             let error = match error {

@@ -23,7 +23,6 @@ use ottla_security::{ListenerSecurity, Principal};
 use ottla_wire::api::ApiKey;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
@@ -32,7 +31,7 @@ use super::authentication::{Admitted, Authentication};
 use super::frame_reader::{FrameError, FrameReader};
 use super::in_flight::{Arrived, Asked, InFlight, is_steady};
 use super::late_requests::LateRequests;
-use super::pace::{Pace, TURN_MAX};
+use super::pace::{Pace, Place, TURN_MAX};
 use super::request_clock::RequestClock;
 use super::stream::{Stream, WriteSide};
 use super::writer::Outbox;
@@ -239,7 +238,7 @@ struct Connection {
     large: Option<Bytes>,
     /// Complete requests may be left in the reader: a limit, or the turn of others, came first.
     has_more: bool,
-    pace: Arc<Pace>,
+    pace: Pace,
     turn: Turn,
     late: LateRequests,
     /// The next request waits until we know whether its client has given up.
@@ -251,10 +250,10 @@ enum Turn {
     Free,
     /// It waits behind the other connections of its client.
     Queued,
-    Granted(Option<OwnedSemaphorePermit>),
+    Granted(Place),
     /// Other connections come first. It keeps its client's place until then.
     Over {
-        _place: Option<OwnedSemaphorePermit>,
+        _place: Place,
     },
 }
 
@@ -581,7 +580,7 @@ impl Connection {
         }
         self.turn = match std::mem::replace(&mut self.turn, Turn::Free) {
             Turn::Granted(place) => Turn::Over { _place: place },
-            Turn::Free if is_long => Turn::Over { _place: None },
+            Turn::Free if is_long => Turn::Over { _place: Place::default() },
             other => other,
         };
         Ok(any)

@@ -1,7 +1,8 @@
 //! Shares the workers among clients, by the time that their requests really take.
 //!
 //! The runtime gives each connection a turn in order. So a client with a thousand connections would get a thousand turns before another
-//! client gets one. If its turns are long, its connections first queue up among themselves.
+//! client gets one. If its turns are long, its connections first queue up among themselves. So do those of a user, from all its
+//! addresses.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -24,51 +25,32 @@ const QUEUEING_MS: u64 = 100;
 /// A client with no more connections than this never queues up.
 const FEW_CONNECTIONS: usize = 16;
 
-/// What all connections of one client share. A client is a user at one address.
+/// The queues of one connection.
 #[derive(Debug)]
 pub(super) struct Pace {
-    /// One permit for each worker: a client that is alone loses no speed.
-    places: Arc<Semaphore>,
-    began: Instant,
-    /// In milliseconds since `began`.
-    queues_until_ms: AtomicU64,
-    asker: Asker,
+    of_client: Arc<Queue>,
+    /// `None`: the client has not signed in.
+    of_user: Option<Arc<Queue>>,
 }
 
-static CLIENTS: LazyLock<Mutex<HashMap<Asker, Weak<Pace>>>> = LazyLock::new(Mutex::default);
+/// A connection's places in its queues. They are free again when this is dropped.
+pub(super) type Place = [Option<OwnedSemaphorePermit>; 2];
 
 impl Pace {
-    /// Each connection holds one reference.
-    pub(super) fn of(principal: &Principal, address: IpAddr) -> Arc<Self> {
-        let asker = Asker::new(principal, ottla_security::entrance::network(address));
-        let mut clients = CLIENTS.lock();
-        if let Some(known) = clients.get(&asker).and_then(Weak::upgrade) {
-            return known;
-        }
-        let workers = tokio::runtime::Handle::current().metrics().num_workers();
-        let pace = Arc::new(Self {
-            places: Arc::new(Semaphore::new(workers)),
-            began: Instant::now(),
-            queues_until_ms: AtomicU64::new(0),
-            asker: asker.clone(),
-        });
-        clients.insert(asker, Arc::downgrade(&pace));
-        pace
+    pub(super) fn of(principal: &Principal, address: IpAddr) -> Self {
+        let asker = Asker::new(principal, address);
+        Self { of_user: asker.everywhere().map(Queue::of), of_client: Queue::of(asker) }
     }
 
-    fn ms(&self, time: Instant) -> u64 {
-        u64::try_from(time.duration_since(self.began).as_millis()).unwrap_or(u64::MAX)
-    }
-
-    fn has_many_connections(self: &Arc<Self>) -> bool {
-        Arc::strong_count(self) > FEW_CONNECTIONS
+    fn queues(&self) -> impl Iterator<Item = &Arc<Queue>> {
+        [&self.of_client].into_iter().chain(&self.of_user)
     }
 
     /// Some requests do their work while the connection waits for their answers. That time counts too.
-    pub(super) async fn timed<T>(self: &Arc<Self>, answer: impl Future<Output = T>) -> T {
+    pub(super) async fn timed<T>(&self, answer: impl Future<Output = T>) -> T {
         let mut answer = std::pin::pin!(answer);
         let poll = std::future::poll_fn(|task| {
-            let began = self.has_many_connections().then(Instant::now);
+            let began = self.queues().any(Queue::has_many_connections).then(Instant::now);
             let polled = answer.as_mut().poll(task);
             if let Some(began) = began {
                 self.note_turn(began, Instant::now());
@@ -79,29 +61,103 @@ impl Pace {
     }
 
     /// Whether a connection needs a [`Self::place`] for its next turn.
-    pub(super) fn must_queue(self: &Arc<Self>, now: Instant) -> bool {
-        self.has_many_connections() && self.ms(now) < self.queues_until_ms.load(Ordering::Relaxed)
+    pub(super) fn must_queue(&self, now: Instant) -> bool {
+        self.queues().any(|queue| queue.has_many_connections() && queue.is_queueing(now))
     }
 
-    /// Waits behind the client's other connections. `None` cannot happen, because nobody closes the semaphore.
-    pub(super) async fn place(&self) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.places).acquire_owned().await.ok()
+    /// Waits behind the client's other connections, and then behind the user's other clients.
+    pub(super) async fn place(&self) -> Place {
+        let mut place = Place::default();
+        for (permit, queue) in place.iter_mut().zip([Some(&self.of_client), self.of_user.as_ref()]) {
+            if let Some(queue) = queue {
+                // Nobody closes the semaphore, so this does not fail.
+                *permit = Arc::clone(&queue.places).acquire_owned().await.ok();
+            }
+        }
+        place
     }
 
     /// A connection has dispatched requests for this time.
     pub(super) fn note_turn(&self, began: Instant, ended: Instant) {
         if ended.duration_since(began) >= LONG_TURN {
-            self.queues_until_ms.store(self.ms(ended).saturating_add(QUEUEING_MS), Ordering::Relaxed);
+            for queue in self.queues() {
+                queue.until_ms.store(queue.ms(ended).saturating_add(QUEUEING_MS), Ordering::Relaxed);
+            }
         }
     }
 }
 
-impl Drop for Pace {
+/// What all connections of one client share, or all of one user.
+#[derive(Debug)]
+struct Queue {
+    /// One permit for each worker: a client that is alone loses no speed.
+    places: Arc<Semaphore>,
+    began: Instant,
+    /// Until when the connections queue up, in milliseconds since `began`.
+    until_ms: AtomicU64,
+    asker: Asker,
+}
+
+static CLIENTS: LazyLock<Mutex<HashMap<Asker, Weak<Queue>>>> = LazyLock::new(Mutex::default);
+
+impl Queue {
+    /// Each connection holds one reference.
+    fn of(asker: Asker) -> Arc<Self> {
+        let mut clients = CLIENTS.lock();
+        if let Some(known) = clients.get(&asker).and_then(Weak::upgrade) {
+            return known;
+        }
+        let workers = tokio::runtime::Handle::current().metrics().num_workers();
+        let queue = Arc::new(Self {
+            places: Arc::new(Semaphore::new(workers)),
+            began: Instant::now(),
+            until_ms: AtomicU64::new(0),
+            asker: asker.clone(),
+        });
+        clients.insert(asker, Arc::downgrade(&queue));
+        queue
+    }
+
+    fn ms(&self, time: Instant) -> u64 {
+        u64::try_from(time.duration_since(self.began).as_millis()).unwrap_or(u64::MAX)
+    }
+
+    fn has_many_connections(self: &Arc<Self>) -> bool {
+        Arc::strong_count(self) > FEW_CONNECTIONS
+    }
+
+    fn is_queueing(&self, now: Instant) -> bool {
+        self.ms(now) < self.until_ms.load(Ordering::Relaxed)
+    }
+}
+
+impl Drop for Queue {
     fn drop(&mut self) {
         let mut clients = CLIENTS.lock();
         // The client may have connected again meanwhile.
         if clients.get(&self.asker).is_some_and(|known| known.strong_count() == 0) {
             clients.remove(&self.asker);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_connections_of_a_user_queue_up_together_from_all_addresses() {
+        for (user, queues) in
+            [(Principal::user("with many addresses"), true), (Principal::anonymous(), false)]
+        {
+            let all: Vec<_> = (0..20).map(|host| Pace::of(&user, [10, 0, 0, host].into())).collect();
+            let now = Instant::now();
+            all[0].note_turn(now, now + LONG_TURN);
+            assert_eq!(all[1].must_queue(now), queues);
+            let _place = all[0].place().await;
+            assert_eq!(all[1].place().now_or_never().is_none(), queues);
         }
     }
 }

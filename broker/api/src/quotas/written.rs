@@ -9,8 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use ottla_coordinator_runtime::caller::{Account, Caller, Owner};
+use ottla_coordinator_runtime::caller::{Account, Caller};
 use ottla_security::Principal;
+use ottla_security::asker::Asker;
 use ottla_wire::api::ApiKey;
 use ottla_wire::text::Text;
 
@@ -22,6 +23,8 @@ use crate::handlers::{Answer, Call, Response};
 const FREE_FACTOR: usize = 32;
 /// Bytes per second beyond that, for a user at one address.
 const RATE_WITHOUT_QUOTA: f64 = 8.0 * 1024.0 * 1024.0;
+/// The same for a user at all its addresses.
+const RATE_OF_USER_WITHOUT_QUOTA: f64 = 4.0 * RATE_WITHOUT_QUOTA;
 /// Bytes per second that the coordinators write for a client however low its quota is. Users who only consume often have a tiny one.
 const RATE_MIN: f64 = 1024.0 * 1024.0;
 /// The longest pause, in milliseconds. The same connection carries a member's heartbeats.
@@ -31,7 +34,8 @@ const PAUSE_MS_MAX: i32 = 1_000;
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) enum Writers {
     OfQuota(Sharers),
-    Client(Owner),
+    /// A client, or a user at all its addresses.
+    Client(Asker),
 }
 
 /// What is written because of one request, also after its answer.
@@ -40,7 +44,7 @@ pub struct WriteCharge {
     principal: Arc<Principal>,
     /// `None`: nothing counts for a `producer_byte_rate`.
     client_id: Option<Text>,
-    owner: Owner,
+    owner: Asker,
     writers: Writers,
     /// Bytes per second.
     limit: f64,
@@ -74,13 +78,7 @@ impl WriteCharge {
             | ApiKey::AddPartitionsToTxn
             | ApiKey::AddOffsetsToTxn
             | ApiKey::TxnOffsetCommit
-            | ApiKey::EndTxn => Caller::new(Self::new(
-                quotas,
-                &call.principal,
-                call.client_name(),
-                &call.client_host,
-                call.request_bytes,
-            )),
+            | ApiKey::EndTxn => Caller::new(Self::of_request(quotas, call)),
             _ => Caller::default(),
         }
     }
@@ -89,10 +87,9 @@ impl WriteCharge {
         quotas: &Arc<Quotas>,
         principal: &Arc<Principal>,
         client_id: &str,
-        host: &str,
+        owner: Asker,
         request_bytes: usize,
     ) -> Self {
-        let owner = Owner::new(&principal.name, host);
         let (writers, limit, free_bytes) =
             match quotas.limits.load().limit(QuotaKind::Produce, &principal.name, client_id) {
                 Some((limit, sharers)) => (Writers::OfQuota(sharers), limit.max(RATE_MIN), request_bytes),
@@ -104,9 +101,22 @@ impl WriteCharge {
         Self { quotas, principal, client_id, owner, writers, limit, free_bytes: AtomicUsize::new(free_bytes) }
     }
 
-    /// For a Produce request whose batches can grow. Count them with [`Self::count_batch`].
-    pub fn of_batches(quotas: &Arc<Quotas>, call: &Call) -> Self {
-        Self::new(quotas, &call.principal, call.client_name(), &call.client_host, call.request_bytes)
+    /// For any request. If the batches of a Produce request can grow, count them with [`Self::count_batch`].
+    pub fn of_request(quotas: &Arc<Quotas>, call: &Call) -> Self {
+        Self::new(quotas, &call.principal, call.client_name(), call.into(), call.request_bytes)
+    }
+
+    /// For a client that another broker has named. Its client ID is not known here.
+    pub fn of_owner(quotas: &Arc<Quotas>, owner: Asker) -> Self {
+        let principal = owner.user().cloned().map_or_else(Principal::anonymous, Principal::user);
+        Self::new(quotas, &Arc::new(principal), "", owner, 0)
+    }
+
+    /// Whose rates its writes count against, each with its limit.
+    fn rates(&self) -> impl Iterator<Item = (Writers, f64)> {
+        let user = if let Writers::Client(client) = &self.writers { client.everywhere() } else { None };
+        let of_user = user.map(|user| (Writers::Client(user), RATE_OF_USER_WITHOUT_QUOTA));
+        [(self.writers.clone(), self.limit)].into_iter().chain(of_user)
     }
 
     /// Counts a batch with its size in the log. Returns how long the `producer_byte_rate` has the client be quiet, in milliseconds.
@@ -144,9 +154,10 @@ impl WriteCharge {
             let (now_ms, windows) = (self.quotas.now_ms(), self.quotas.windows.client);
             let is_idle = |rate: &Rate| now_ms.saturating_sub(rate.last_ms()) >= windows.memory_ms();
             let mut written = self.quotas.written.lock();
-            let rate =
-                written.entry(self.writers.clone(), || Arc::clone(&self.principal.name), now_ms, is_idle);
-            rate.charge(bytes as f64, self.limit, now_ms, windows, DEBT_MAX);
+            for (writers, limit) in self.rates() {
+                let rate = written.entry(writers, || Arc::clone(&self.principal.name), now_ms, is_idle);
+                rate.charge(bytes as f64, limit, now_ms, windows, DEBT_MAX);
+            }
         }
         bytes
     }
@@ -170,14 +181,16 @@ impl WriteCharge {
     fn debt_ms(&self, debt_max: f64) -> i32 {
         let (now_ms, windows) = (self.quotas.now_ms(), self.quotas.windows.client);
         let mut written = self.quotas.written.lock();
-        written
-            .get_mut(&self.writers, &self.principal.name)
-            .map_or(0, |rate| rate.overdrawn_ms(self.limit, now_ms, windows, debt_max))
+        let debts_ms = self.rates().filter_map(|(writers, limit)| {
+            let rate = written.get_mut(&writers, &self.principal.name)?;
+            Some(rate.overdrawn_ms(limit, now_ms, windows, debt_max))
+        });
+        debts_ms.max().unwrap_or(0)
     }
 }
 
 impl Account for WriteCharge {
-    fn owner(&self) -> &Owner {
+    fn owner(&self) -> &Asker {
         &self.owner
     }
 
@@ -214,7 +227,8 @@ mod tests {
     use crate::quotas::{QuotaLimits, QuotaWindows};
 
     fn request(quotas: &Arc<Quotas>, user: &str, bytes: usize) -> WriteCharge {
-        WriteCharge::new(quotas, &Arc::new(Principal::user(user)), "c", "10.0.0.1", bytes)
+        let user = Arc::new(Principal::user(user));
+        WriteCharge::new(quotas, &user, "c", Asker::at_host(&user, "10.0.0.1"), bytes)
     }
 
     #[test]
@@ -274,5 +288,18 @@ mod tests {
         assert_eq!((commit.pause_ms(), commit.is_overdrawn()), (0, false));
         commit.count(100_000_000);
         assert!(commit.is_overdrawn());
+    }
+
+    #[test]
+    fn the_addresses_of_a_user_have_a_rate_together() {
+        let quotas = Quotas::new(QuotaWindows::default());
+        let at = |user: &str, host| {
+            WriteCharge::of_owner(&quotas, Asker::new(&Principal::user(user), [10, 0, 0, host].into()))
+        };
+        for host in 0..250 {
+            at("eve", host).count(10_000_000);
+            at("ANONYMOUS", host).count(10_000_000);
+        }
+        assert_eq!(["eve", "ANONYMOUS", "bob"].map(|user| at(user, 0).is_overdrawn()), [true, false, false]);
     }
 }

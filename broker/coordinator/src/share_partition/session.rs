@@ -45,6 +45,8 @@ pub struct ShareSession {
     connection: u64,
     /// The client that began it.
     owner: Arc<str>,
+    /// That client's user.
+    user: Arc<str>,
     /// Later sessions have greater numbers.
     number: u64,
 }
@@ -69,8 +71,10 @@ pub struct SessionFetch<'a> {
     pub acknowledges: bool,
     /// Where it came in.
     pub connection: u64,
-    /// The client that sends it: sessions are shared out among clients. It has the form `user@address`.
+    /// Names the client that sends it. Sessions are shared out among users, and those of a user among its clients.
     pub owner: &'a str,
+    /// Names that client's user.
+    pub user: &'a str,
 }
 
 /// What comes of a ShareFetch that the sessions accept.
@@ -143,7 +147,7 @@ impl ShareSessions {
         let mut ended = None;
         if !self.sessions.contains_key(key) && self.sessions.len() >= self.sessions_max {
             let makes_room =
-                self.newest_of_the_greediest(fetch.owner).ok_or(ErrorCode::ShareSessionLimitReached)?;
+                self.newest_of_the_greediest(fetch).ok_or(ErrorCode::ShareSessionLimitReached)?;
             self.sessions.remove(&makes_room);
             ended = Some(makes_room);
         }
@@ -153,6 +157,7 @@ impl ShareSessions {
             partitions: partitions.clone(),
             connection: fetch.connection,
             owner: fetch.owner.into(),
+            user: fetch.user.into(),
             number: self.begun,
         };
         let key = SessionKey { group_id: key.group_id.detached(), member_id: key.member_id.detached() };
@@ -160,16 +165,15 @@ impl ShareSessions {
         Ok(SessionFetched { partitions, ended })
     }
 
-    /// The newest session of the client that has the most. `None`: `owner` would have as many then.
-    fn newest_of_the_greediest(&self, owner: &str) -> Option<SessionKey> {
-        let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-        for session in self.sessions.values() {
-            *counts.entry(&session.owner).or_default() += 1;
-        }
-        let own = counts.get(owner).copied().unwrap_or(0);
-        let (greediest, _) =
-            counts.into_iter().filter(|(_, count)| *count > own + 1).max_by_key(|(_, count)| *count)?;
-        let of_it = self.sessions.iter().filter(|(_, session)| *session.owner == *greediest);
+    /// The newest session of the client that has the most, of the user that has the most, or else of the sender's own user. `None`: the
+    /// sender would have as many then.
+    fn newest_of_the_greediest(&self, fetch: SessionFetch<'_>) -> Option<SessionKey> {
+        let other_user = greediest(self.sessions.values().map(|session| &*session.user), Some(fetch.user));
+        let user = other_user.unwrap_or(fetch.user);
+        let of_user = || self.sessions.iter().filter(|(_, session)| *session.user == *user);
+        let rival = other_user.is_none().then_some(fetch.owner);
+        let owner = greediest(of_user().map(|(_, session)| &*session.owner), rival)?;
+        let of_it = of_user().filter(|(_, session)| *session.owner == *owner);
         of_it.max_by_key(|(_, session)| session.number).map(|(key, _)| key.clone())
     }
 
@@ -204,10 +208,9 @@ impl ShareSessions {
         keys
     }
 
-    /// The session's own copy of its member id, and the client that began it.
-    pub fn member_and_owner(&self, key: &SessionKey) -> Option<(Text, Arc<str>)> {
-        let (key, session) = self.sessions.get_key_value(key)?;
-        Some((key.member_id.clone(), Arc::clone(&session.owner)))
+    /// The session's own copy of its member id.
+    pub fn member_id(&self, key: &SessionKey) -> Option<Text> {
+        self.sessions.get_key_value(key).map(|(key, _)| key.member_id.clone())
     }
 
     /// Whether the group has a session here.
@@ -238,6 +241,16 @@ fn update(partitions: &mut Vec<Partition>, fetch: SessionFetch<'_>) -> Result<()
     Ok(())
 }
 
+/// The name that occurs most often. `None`: `rival` would have as many if it took one from that.
+fn greediest<'a>(names: impl Iterator<Item = &'a str>, rival: Option<&str>) -> Option<&'a str> {
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for name in names {
+        *counts.entry(name).or_default() += 1;
+    }
+    let bar = rival.map_or(0, |rival| counts.get(rival).copied().unwrap_or(0) + 1);
+    counts.into_iter().filter(|(_, count)| *count > bar).max_by_key(|(_, count)| *count).map(|(name, _)| name)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -251,7 +264,15 @@ mod tests {
     }
 
     fn fetch(epoch: i32, partitions: &[Partition]) -> SessionFetch<'_> {
-        SessionFetch { epoch, partitions, forgotten: &[], acknowledges: false, connection: 1, owner: "a" }
+        SessionFetch {
+            epoch,
+            partitions,
+            forgotten: &[],
+            acknowledges: false,
+            connection: 1,
+            owner: "a",
+            user: "a",
+        }
     }
 
     #[test]
@@ -283,7 +304,7 @@ mod tests {
         let mut sessions = ShareSessions::new(1);
         let mut begin = || {
             sessions.fetch(&key("a"), fetch(0, &[])).unwrap();
-            sessions.member_and_owner(&key("a")).unwrap().0
+            sessions.member_id(&key("a")).unwrap()
         };
         let (first, second) = (begin(), begin());
         assert_eq!(first.as_ptr(), second.as_ptr());
@@ -298,7 +319,9 @@ mod tests {
     fn no_client_has_all_sessions() {
         let mut sessions = ShareSessions::new(4);
         let mut begin = |member: &str, owner| {
-            sessions.fetch(&key(member), SessionFetch { owner, ..fetch(0, &[]) }).map(|begun| begun.ended)
+            sessions
+                .fetch(&key(member), SessionFetch { owner, user: owner, ..fetch(0, &[]) })
+                .map(|begun| begun.ended)
         };
         for member in ["1", "2", "3", "4"] {
             assert_eq!(begin(member, "greedy"), Ok(None));
@@ -309,6 +332,22 @@ mod tests {
         assert_eq!(begin("8", "other"), Err(ErrorCode::ShareSessionLimitReached), "each has two");
         assert_eq!(begin("9", "third"), Ok(Some(key("7"))));
         assert_eq!(begin("10", "third"), Err(ErrorCode::ShareSessionLimitReached));
+    }
+
+    #[test]
+    fn a_user_gets_no_more_sessions_from_more_addresses() {
+        let mut sessions = ShareSessions::new(4);
+        let mut begin = |member: &str, user, owner| {
+            sessions
+                .fetch(&key(member), SessionFetch { owner, user, ..fetch(0, &[]) })
+                .map(|begun| begun.ended)
+        };
+        for (member, owner) in [("1", "a"), ("2", "a"), ("3", "b"), ("4", "c")] {
+            assert_eq!(begin(member, "eve", owner), Ok(None));
+        }
+        assert_eq!(begin("5", "eve", "d"), Ok(Some(key("2"))), "its addresses share among themselves");
+        assert!(begin("6", "bob", "z").is_ok() && begin("7", "bob", "z").is_ok());
+        assert_eq!(begin("8", "eve", "e"), Err(ErrorCode::ShareSessionLimitReached));
     }
 
     #[test]

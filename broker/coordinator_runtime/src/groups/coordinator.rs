@@ -17,14 +17,14 @@ use tokio::sync::oneshot;
 
 use super::GroupOptions;
 use super::topics::ClusterView;
-use crate::caller::{Caller, Owner};
+use crate::caller::Caller;
 use crate::client_memory::{ClientMemory, ShardMemory};
 use crate::shard::{self, Beside, Coordinator, Regularly, Shard, WrittenMarker};
 
 /// The memory that the groups of a partition need.
 pub struct Memories {
     members: ShardMemory,
-    offsets: ShardMemory<Owner>,
+    offsets: ShardMemory,
 }
 
 impl Beside<GroupCoordinator> for Memories {
@@ -117,7 +117,7 @@ impl Shard<GroupCoordinator> {
         options: &GroupOptions,
         view: &ClusterView,
         memory: &Arc<ClientMemory>,
-        offsets_memory: &Arc<ClientMemory<Owner>>,
+        offsets_memory: &Arc<ClientMemory>,
     ) -> Arc<Self> {
         let mut machine = GroupCoordinator::new(options.machine.clone());
         machine.set_topics(Arc::clone(&view.topics));
@@ -148,17 +148,19 @@ impl Shard<GroupCoordinator> {
     ) -> Result<oneshot::Receiver<Reply>, ErrorCode> {
         caller.check()?;
         let group_id = command.group_id().clone();
-        let address = ShardMemory::address_of(command.client_host().map(|host| &**host));
+        let asker = caller.owner();
+        // Only the commands that bring a member make its group count against that client.
+        let member = asker.filter(|_| command.client_host().is_some());
         self.request(|machine, Memories { members, offsets }, now, token, effects| {
-            machine.set_memory_left(members.left(address));
+            machine.set_memory_left(members.left(member));
             // A group keeps its owner. Otherwise a user could hand its groups to another address, and start again with nothing.
-            let owner = offsets.client(&group_id).or_else(|| caller.owner());
-            machine.set_offsets_bytes_left(offsets.left(owner.clone()));
+            let owner = offsets.client(&group_id).or_else(|| asker.cloned());
+            machine.set_offsets_bytes_left(offsets.left(owner.as_ref()));
             machine.step(now, token, command, effects);
             // A timer must not use this client's share for another group. What it cannot assign, the group's next heartbeat does.
             machine.set_memory_left(0);
-            members.note(std::mem::take(&mut effects.memory), address);
-            offsets.note(std::mem::take(&mut effects.offsets_memory), owner);
+            members.note(std::mem::take(&mut effects.memory), member);
+            offsets.note(std::mem::take(&mut effects.offsets_memory), owner.as_ref());
             // The step may also have run the timers of other groups.
             let is_own = |append: &&Append| machine.group_of(append.ticket) == Some(&group_id);
             caller.count_appends(effects.appends.iter().filter(is_own));

@@ -36,7 +36,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::caller::{Caller, Owner};
+use crate::caller::Caller;
 use crate::client_memory::ClientMemory;
 use crate::shard::{Shard, WrittenMarker, reply_of};
 use crate::shards::Shards;
@@ -83,7 +83,7 @@ pub struct GroupService {
     lag: lag::Lag,
     creations: TopicCreations,
     memory: Arc<ClientMemory>,
-    offsets_memory: Arc<ClientMemory<Owner>>,
+    offsets_memory: Arc<ClientMemory>,
     tasks: TaskTracker,
     stopping: CancellationToken,
 }
@@ -124,7 +124,7 @@ impl GroupService {
     }
 
     /// What committed offsets need.
-    pub fn offsets_memory(&self) -> &ClientMemory<Owner> {
+    pub fn offsets_memory(&self) -> &ClientMemory {
         &self.offsets_memory
     }
 

@@ -20,7 +20,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 /// A user is overdrawn once more than this is written for it.
 const USER_BYTES_MAX: usize = 1_000_000;
 
-fn unlimited() -> Arc<ClientMemory<Owner>> {
+fn unlimited() -> Arc<ClientMemory> {
     ClientMemory::new("offsets", usize::MAX)
 }
 
@@ -36,7 +36,7 @@ impl Node {
         Self::with_offsets_memory(&unlimited()).await
     }
 
-    async fn with_offsets_memory(memory: &Arc<ClientMemory<Owner>>) -> Self {
+    async fn with_offsets_memory(memory: &Arc<ClientMemory>) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let (replicas, grant) = led(dir.path());
         let options = GroupOptions { commit_timeout_ms: 50, ..GroupOptions::default() };

@@ -6,8 +6,8 @@ use ottla_coordinator::share_state::{Command, ReadState, ShareKey};
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::internal_topics::SHARE_GROUP_STATE;
 use ottla_partitions::ReplicaManager;
+use ottla_security::asker::Asker;
 use ottla_wire::error_code::ErrorCode;
-use ottla_wire::text::Text;
 
 use super::states::{StateCoordinator, is_partition};
 use super::{Refused, ShareFoundation, ShareOptions};
@@ -21,8 +21,8 @@ const STATES_BYTES_MAX: usize = 512 << 20;
 /// The share coordinators on this broker. Other brokers reach them through the share state APIs.
 pub struct ShareCoordinators {
     shards: Shards<StateCoordinator>,
-    /// For share states, by the name of their owner.
-    memory: Arc<ClientMemory<Text>>,
+    /// For share states, by their owner.
+    memory: Arc<ClientMemory>,
     options: ShareOptions,
     replicas: Arc<ReplicaManager>,
 }
@@ -49,12 +49,12 @@ impl ShareCoordinators {
         self.shards.partition_of(&key.coordinator_key())
     }
 
-    /// Carries out a command. `owner` names the client that it is for.
+    /// Carries out a command. `owner` is the client that it is for.
     pub async fn submit(
         &self,
         key: &ShareKey,
         command: &Command,
-        owner: Option<&Text>,
+        owner: Option<&Asker>,
     ) -> Result<Option<ReadState>, Refused> {
         let shard = self.shard_of(key)?;
         shard.submit(key, is_partition(&self.replicas.image(), key), command, owner).await

@@ -1,13 +1,13 @@
 //! One share-partition of a partition that this broker leads: its state machine behind a lock, and the requests that wait for its
 //! writes or for records.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use ottla_coordinator::share_partition::SharePartition;
 use ottla_coordinator::share_state::ShareKey;
 use ottla_partitions::Partition;
 use ottla_partitions::waiter::FetchInterest;
+use ottla_security::asker::Asker;
 use ottla_wire::error_code::ErrorCode;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
@@ -60,10 +60,10 @@ pub(super) struct RangesMemory {
 }
 
 impl RangesMemory {
-    /// For a new share-partition. `None`: the client at this address has no memory left.
-    pub(super) fn take(all: &Arc<ClientMemory>, address: Option<IpAddr>, group_id: &str) -> Option<Self> {
+    /// For a new share-partition. `None`: the client has no memory left.
+    pub(super) fn take(all: &Arc<ClientMemory>, client: Option<&Asker>, group_id: &str) -> Option<Self> {
         let fixed_bytes = LIVE_BYTES + GROUP_ID_COPIES * group_id.len();
-        Some(Self { taken: all.take(address, fixed_bytes)?, fixed_bytes })
+        Some(Self { taken: all.take(client, fixed_bytes)?, fixed_bytes })
     }
 
     fn bytes(&self, ranges: usize) -> usize {
@@ -176,8 +176,8 @@ mod tests {
 
     #[test]
     fn ranges_count_for_the_client_and_only_a_few_are_free() {
-        let all = <ClientMemory>::new("tests", 1 << 20);
-        let taken = all.take(Some(IpAddr::from([10, 0, 0, 1])), LIVE_BYTES).unwrap();
+        let all = ClientMemory::new("tests", 1 << 20);
+        let taken = all.take(Some(&Asker::named("eve")), LIVE_BYTES).unwrap();
         let mut memory = RangesMemory { taken, fixed_bytes: LIVE_BYTES };
         let mut machine = SharePartition::restore(ShareLimits::default(), 0, &[]).unwrap();
         let wanted = Wanted { records_max: 1, batch_size: 1, mode: AcquireMode::BatchOptimized };

@@ -4,7 +4,6 @@
 //! of the group ends here, or when the share coordinator reports that another broker has taken over.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -87,14 +86,14 @@ impl LivePartitions {
         partitions
     }
 
-    /// The share-partition as this leadership has it; made and loaded if it is not there. `None`: the client at this address has no
+    /// The share-partition as this leadership has it; made and loaded if it is not there. `None`: the client has no
     /// memory left for another one.
     pub(super) fn get_or_load(
         self: &Arc<Self>,
         key: &ShareKey,
         replica: &Arc<Partition>,
         leader_epoch: i32,
-        address: Option<IpAddr>,
+        client: Option<&Asker>,
     ) -> Option<Arc<LivePartition>> {
         let mut all = self.by_key.lock();
         if let Some(known) = all.get(key)
@@ -103,7 +102,7 @@ impl LivePartitions {
         {
             return Some(Arc::clone(known));
         }
-        let Some(memory) = RangesMemory::take(&self.memory, address, &key.group_id) else {
+        let Some(memory) = RangesMemory::take(&self.memory, client, &key.group_id) else {
             // One of an earlier leadership must not keep the memory that its successor needs.
             let former = all.remove(key)?;
             drop(all);
@@ -118,10 +117,8 @@ impl LivePartitions {
             former.end(ErrorCode::NotLeaderOrFollower);
         }
         let (partitions, loading) = (Arc::clone(self), Arc::clone(&live));
-        self.tasks.spawn(move || async move {
-            let asker = address.map_or_else(|| Asker::new("", ""), Asker::stranger);
-            partitions.load(&loading, &asker).await;
-        });
+        let asker = client.cloned().unwrap_or_default();
+        self.tasks.spawn(move || async move { partitions.load(&loading, &asker).await });
         Some(live)
     }
 

@@ -45,15 +45,15 @@ const STATE_RECORD_BYTES: usize = 128;
 
 /// Share-partitions whose states are loaded, initialized or deleted at the same time. They leave most connections to the acknowledgements.
 const LOADS_MAX: usize = 128;
-/// And those of one client. For loads, that is an address.
+/// And those of one client.
 const LOADS_PER_CLIENT_MAX: usize = 32;
 
 /// One question: a command, or `None` for what is known.
 struct Question<'a> {
     key: &'a ShareKey,
     command: Option<&'a Command>,
-    /// Names the client whose memory the state needs.
-    owner: Option<&'a Text>,
+    /// The client whose memory the state needs.
+    owner: Option<&'a Asker>,
 }
 
 /// See the module.
@@ -93,7 +93,7 @@ impl Persister {
         &self,
         key: &ShareKey,
         command: &Command,
-        owner: Option<&Text>,
+        owner: Option<&Asker>,
     ) -> Result<ReadState, Refused> {
         self.ask(&Question { key, command: Some(command), owner }).await
     }
@@ -109,15 +109,14 @@ impl Persister {
             if let Command::Write { batches, .. } = command { size_of_val(&batches[..]) } else { 0 };
         caller.wait().await;
         caller.count(STATE_RECORD_BYTES + key.group_id.len() + batches);
-        let owner = caller.owner().map(|owner| owner.name());
+        let owner = caller.owner();
         // One request can initialize or delete thousands of states, so clients take turns. A client that waits for its rate has none.
         let _turn = if matches!(command, Command::Write { .. }) {
             None
         } else {
-            let asker = Asker::new(owner.as_deref().unwrap_or_default(), "");
-            Some(self.turn(&asker).await)
+            Some(self.turn(&owner.cloned().unwrap_or_default()).await)
         };
-        self.persist(key, command, owner.as_ref()).await.map(drop)
+        self.persist(key, command, owner).await.map(drop)
     }
 
     /// What the share coordinator knows of a share-partition.
@@ -163,7 +162,7 @@ impl Persister {
                 None => self.here.summary(question.key).await,
             };
         }
-        let asked = Asked { coordinators: &self.elsewhere, replicas, leader };
+        let asked = Asked { coordinators: &self.elsewhere, replicas, leader, owner: question.owner };
         asked.answer(question).await.unwrap_or_else(|error| Err(error.code().into()))
     }
 
@@ -233,17 +232,19 @@ struct Asked<'a> {
     coordinators: &'a Peers,
     replicas: &'a ReplicaManager,
     leader: i32,
+    /// Whose turn with the connections it takes.
+    owner: Option<&'a Asker>,
 }
 
 impl Asked<'_> {
     async fn ask<R: Request>(&self, request: &R) -> Result<R::Response, PeersError> {
-        self.coordinators.ask(self.replicas, self.leader, request).await
+        self.coordinators.ask_for(self.owner, self.replicas, self.leader, request).await
     }
 
     async fn answer(&self, question: &Question<'_>) -> Answer {
         let ShareKey { group_id, topic_id, partition } = question.key;
         let (group_id, topic_id, partition) = (group_id.clone(), *topic_id, *partition);
-        let owner = question.owner.cloned();
+        let owner = question.owner.map(|owner| Text::from(owner.to_string()));
         match question.command {
             None => {
                 let partitions = vec![summary::Partition { partition, leader_epoch: -1 }];

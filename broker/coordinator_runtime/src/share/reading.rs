@@ -1,7 +1,6 @@
 //! ShareFetch: reads partitions that may have records, gives the records to the member, and waits if there are none.
 
 use std::fs::File;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,7 +21,6 @@ use super::live_partitions::LivePartitions;
 use super::settings::{GroupSettings, Settings};
 use super::{ShareCounters, ShareService};
 use crate::caller::Caller;
-use crate::client_memory::ShardMemory;
 
 /// A fetch that has found records stops when it has read so many bytes. It may send only a few of them.
 const LOOKED_AT_BYTES_MAX: usize = 16 * READ_BYTES_MAX;
@@ -105,17 +103,12 @@ impl ShareService {
         let mut wait = fetch.reader.wait_for(fetch.partitions.len());
         loop {
             // Each lock keeps the member's id, so all of them share the session's copy.
-            let Some((member_id, owner)) = self.sessions.member_and_owner(&session) else {
+            let Some(member_id) = self.sessions.member_id(&session) else {
                 return Some(found); // Who waits after that would get records that nobody takes back.
             };
-            let address = ShardMemory::address_of(owner.rsplit('@').next());
             // The first look loads what is not here yet; to wait for more bytes, nothing may be given before.
-            if fetch.bytes_min <= 1
-                || wait.is_none()
-                || Instant::now() >= deadline
-                || fetching.has_enough(address)
-            {
-                fetching.look(&member_id, address, &mut found);
+            if fetch.bytes_min <= 1 || wait.is_none() || Instant::now() >= deadline || fetching.has_enough() {
+                fetching.look(&member_id, &mut found);
             }
             if !found.is_empty() || Instant::now() >= deadline {
                 return Some(found);
@@ -166,15 +159,18 @@ impl<'a> Fetching<'a> {
     }
 
     /// Whether there are as many bytes as are asked for, or something else that the member is to hear.
-    fn has_enough(&self, address: Option<IpAddr>) -> bool {
+    fn has_enough(&self) -> bool {
         let fetch = self.fetch;
         let settings = self.settings.of(&fetch.group_id);
         let mut bytes = 0;
         for partition in &fetch.partitions {
             let Ok((replica, leader_epoch)) = self.led(*partition) else { return true };
-            let Some(live) =
-                self.partitions.get_or_load(&key_of(fetch, *partition), &replica, leader_epoch, address)
-            else {
+            let Some(live) = self.partitions.get_or_load(
+                &key_of(fetch, *partition),
+                &replica,
+                leader_epoch,
+                fetch.caller.owner(),
+            ) else {
                 continue;
             };
             let inner = live.lock();
@@ -238,7 +234,7 @@ impl<'a> Fetching<'a> {
     }
 
     /// One look at every partition, as far as there is room.
-    fn look(&self, member_id: &Text, address: Option<IpAddr>, found: &mut Vec<SharePartitionAnswer>) {
+    fn look(&self, member_id: &Text, found: &mut Vec<SharePartitionAnswer>) {
         let fetch = self.fetch;
         let settings = self.settings.of(&fetch.group_id);
         let mut records_left = fetch.wanted.records_max;
@@ -260,9 +256,12 @@ impl<'a> Fetching<'a> {
                     continue;
                 }
             };
-            let Some(live) =
-                self.partitions.get_or_load(&key_of(fetch, *partition), &replica, leader_epoch, address)
-            else {
+            let Some(live) = self.partitions.get_or_load(
+                &key_of(fetch, *partition),
+                &replica,
+                leader_epoch,
+                fetch.caller.owner(),
+            ) else {
                 continue;
             };
             let wanted = Wanted { records_max: records_left, ..fetch.wanted };

@@ -96,9 +96,9 @@ impl Sessions {
         }
     }
 
-    /// The session's copy of its member's id, and the client that owns it. `None`: the session has ended.
-    pub(super) fn member_and_owner(&self, key: &SessionKey) -> Option<(Text, Arc<str>)> {
-        self.open.lock().member_and_owner(key)
+    /// The session's copy of its member's id. `None`: the session has ended.
+    pub(super) fn member_id(&self, key: &SessionKey) -> Option<Text> {
+        self.open.lock().member_id(key)
     }
 
     /// How many sessions there are, and how many partitions they have.

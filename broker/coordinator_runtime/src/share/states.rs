@@ -12,6 +12,7 @@ use ottla_coordinator::share_state::{Command, ReadState, ShareKey, ShareStates};
 use ottla_link::log_limit::LogLimit;
 use ottla_metadata::image::MetadataImage;
 use ottla_partitions::{Partition, ReplicaManager, Waiter};
+use ottla_security::asker::Asker;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::records::{BatchHeader, Record};
 use ottla_wire::text::Text;
@@ -54,7 +55,7 @@ struct Pending {
     is_late: bool,
     is_upkeep: bool,
     /// The client that the group counts against if the records make it grow.
-    owner: Option<Text>,
+    owner: Option<Asker>,
     /// What a snapshot replaces goes only when the snapshot is committed: else both could be lost.
     redundant_before: Option<i64>,
 }
@@ -63,10 +64,10 @@ struct Pending {
 pub(super) struct StateCoordinator {
     replicas: Arc<ReplicaManager>,
     states: ShareStates,
-    /// What the states of all partitions need, by the name of their owner.
-    all_memory: Arc<ClientMemory<Text>>,
+    /// What the states of all partitions need, by their owner.
+    all_memory: Arc<ClientMemory>,
     /// What each group needs here, while this machine leads.
-    memory: ShardMemory<Text>,
+    memory: ShardMemory,
     /// The offset behind the last record.
     log_end: i64,
     pending: BTreeMap<Ticket, Pending>,
@@ -74,7 +75,7 @@ pub(super) struct StateCoordinator {
 }
 
 impl StateCoordinator {
-    fn new(replicas: Arc<ReplicaManager>, states: ShareStates, all_memory: Arc<ClientMemory<Text>>) -> Self {
+    fn new(replicas: Arc<ReplicaManager>, states: ShareStates, all_memory: Arc<ClientMemory>) -> Self {
         let memory = ShardMemory::new(&all_memory);
         Self { replicas, states, all_memory, memory, log_end: 0, pending: BTreeMap::new(), last_ticket: 0 }
     }
@@ -84,12 +85,12 @@ impl StateCoordinator {
         now: Now,
         token: RequestToken,
         (key, is_partition, command): (&ShareKey, bool, &Command),
-        asker: Option<&Text>,
+        asker: Option<&Asker>,
         effects: &mut Effects,
     ) {
         // A group keeps its owner. Otherwise a user could hand its groups to another address, and start again with nothing.
         let owner = self.memory.client(&key.group_id).or_else(|| asker.cloned());
-        self.states.set_bytes_left(self.memory.left(owner.clone()));
+        self.states.set_bytes_left(self.memory.left(owner.as_ref()));
         let decision = match self.states.decide(now.wall_ms, key, is_partition, command) {
             Ok(decision) => decision,
             Err(refusal) => {
@@ -196,7 +197,10 @@ impl Coordinator for StateCoordinator {
             }
         }
         let owner = self.pending.get_mut(&ticket).and_then(|pending| pending.owner.take());
-        self.memory.note(records.iter().filter_map(|record| self.states.weigh(&record.key)).collect(), owner);
+        self.memory.note(
+            records.iter().filter_map(|record| self.states.weigh(&record.key)).collect(),
+            owner.as_ref(),
+        );
         if let Some(pending) = self.pending.get_mut(&ticket).filter(|pending| pending.is_upkeep) {
             pending.redundant_before = Some(self.states.redundant_before(self.log_end));
         }
@@ -255,7 +259,7 @@ impl Shard<StateCoordinator> {
         partition: Arc<Partition>,
         leader_epoch: i32,
         options: &ShareOptions,
-        memory: &Arc<ClientMemory<Text>>,
+        memory: &Arc<ClientMemory>,
     ) -> Arc<Self> {
         let machine =
             StateCoordinator::new(Arc::clone(replicas), ShareStates::new(options.states), Arc::clone(memory));
@@ -274,7 +278,7 @@ impl Shard<StateCoordinator> {
         key: &ShareKey,
         is_partition: bool,
         command: &Command,
-        owner: Option<&Text>,
+        owner: Option<&Asker>,
     ) -> Result<Option<ReadState>, Refused> {
         let reply = self.request(|machine, _, now, token, effects| {
             machine.step(now, token, (key, is_partition, command), owner, effects);

@@ -49,7 +49,7 @@ impl Node {
     fn shard_with(
         replicas: &Arc<ReplicaManager>,
         leader_epoch: i32,
-        memory: &Arc<ClientMemory<Text>>,
+        memory: &Arc<ClientMemory>,
     ) -> Arc<Shard<StateCoordinator>> {
         let options = ShareOptions { write_timeout_ms: 50, prune_interval_ms: 10, ..ShareOptions::default() };
         let shard = Shard::new(replicas, replicas.by_name(TOPIC, 0).unwrap(), leader_epoch, &options, memory);
@@ -184,6 +184,7 @@ async fn a_fetch_ends_with_its_session_and_leaves_no_share_partitions_behind() {
         acknowledges: false,
         connection: 1,
         owner: "a",
+        user: "a",
     };
     service.sessions.fetch(&key, begin).unwrap();
     let waiting = tokio::spawn({
@@ -213,7 +214,7 @@ async fn a_client_with_many_groups_leaves_memory_for_the_states_of_others() {
     let mut groups = 0..;
     let mut start = async |node: &Node, owner: &str| {
         let key = ShareKey { group_id: format!("g{}", groups.next().unwrap()).into(), ..key() };
-        let outcome = node.shard.submit(&key, true, &initialize(0), Some(&Text::from(owner))).await;
+        let outcome = node.shard.submit(&key, true, &initialize(0), Some(&Asker::named(owner))).await;
         outcome.map(drop).map_err(|refused| refused.error)
     };
     node.loaded().await;
@@ -244,16 +245,14 @@ async fn a_client_initializes_only_a_few_share_partitions_at_a_time() {
             service.persist_for(&crate::caller::Caller::default(), &key, &initialize(0)).await
         });
     }
-    let has_turn = async |user: &str| {
-        tokio::time::timeout(Duration::from_millis(10), service.persister.turn(&Asker::new(user, "")))
-            .await
-            .is_ok()
+    let has_turn = async |client: Asker| {
+        tokio::time::timeout(Duration::from_millis(10), service.persister.turn(&client)).await.is_ok()
     };
     let all_taken = async {
-        while has_turn("").await {
+        while has_turn(Asker::default()).await {
             tokio::task::yield_now().await;
         }
     };
     tokio::time::timeout(PATIENCE, all_taken).await.unwrap();
-    assert!(has_turn("bob").await);
+    assert!(has_turn(Asker::named("bob")).await);
 }

@@ -5,7 +5,6 @@
 //! time out. That counts for the id's owner.
 
 use std::collections::HashMap;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,7 +32,8 @@ pub struct MarkersAndMemory {
     markers: Arc<MarkerSender>,
     /// For transactional ids.
     memory: ShardMemory,
-    /// By transactional id: the client that changed it last. The log does not say that, so a load forgets it.
+    /// By transactional id: the client that changed it last. The log does not say that, so after a load it is the first
+    /// client that changes it, or for which a broker adds a partition.
     owners: HashMap<Text, Caller>,
 }
 
@@ -141,13 +141,13 @@ impl Shard<TransactionCoordinator> {
         Self::leading(partition, leader_epoch, options.commit_timeout_ms, machine, beside, regularly)
     }
 
-    /// Begins a command; its reply comes by the channel, which is closed without one when leadership is lost. `client`: the address of who
-    /// sent it. Partitions that a broker adds for a producer count against the address that the id counts against, and for its owner.
+    /// Begins a command; its reply comes by the channel, which is closed without one when leadership is lost. Partitions that a broker adds count
+    /// for the id's owner. If it has none, that is `producer` from now on: the client for which the broker asks.
     pub(super) fn submit(
         self: &Arc<Self>,
         caller: &Caller,
         command: &Command,
-        client: Option<IpAddr>,
+        producer: &Caller,
     ) -> Result<oneshot::Receiver<Reply>, ErrorCode> {
         caller.check()?;
         self.request(|machine, MarkersAndMemory { memory, owners, .. }, now, token, effects| {
@@ -158,13 +158,19 @@ impl Shard<TransactionCoordinator> {
                 effects.replies.push((token, command.refusal(error)));
                 return;
             }
-            let address = client.or_else(|| memory.client(command.transactional_id()));
-            machine.set_ids_bytes_left(memory.left(address));
+            let id = command.transactional_id();
+            let client =
+                caller.owner().cloned().or_else(|| memory.client(id)).or_else(|| producer.owner().cloned());
+            machine.set_ids_bytes_left(memory.left(client.as_ref()));
             machine.step(now, token, command, effects);
-            memory.note(std::mem::take(&mut effects.memory), address);
+            memory.note(std::mem::take(&mut effects.memory), client.as_ref());
             if !is_of_broker {
                 caller.count_appends(effects.appends.iter());
                 owners.extend(effects.written.drain(..).map(|(id, _)| (id, caller.for_later())));
+            } else if producer.account().is_some()
+                && let Some((id, _)) = effects.written.iter().find(|(written, _)| written == id)
+            {
+                owners.entry(id.detached()).or_insert_with(|| producer.for_later());
             }
         })
     }

@@ -4,11 +4,11 @@
 //! records at the disks and in the followers' fetches, so their number follows the time that they take.
 
 use std::collections::{HashMap, VecDeque};
+use std::net::IpAddr;
 use std::time::Duration;
 
+use ottla_security::asker::Asker;
 use tokio::sync::mpsc;
-
-use crate::caller::Owner;
 
 /// Markers of one transaction that stay together. A turn has room for at least so many.
 pub(super) const MARKERS_PER_JOB: usize = 32;
@@ -20,6 +20,8 @@ const TURN_MARKERS_MAX: usize = 1_024;
 const TURN_TIME: Duration = Duration::from_millis(200);
 /// A transaction with so many partitions is large.
 const LARGE_PARTITIONS: usize = 128;
+/// A user's addresses share so many lanes of each kind. Each lane takes a connection and has its own markers in progress.
+const LANES_OF_USER: u8 = 8;
 /// A lane ends when it has had no markers for so long.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(60);
 
@@ -37,15 +39,24 @@ impl Size {
 /// The markers that share requests, and so wait for each other.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Lane {
-    /// Not known after a load.
-    owner: Option<Owner>,
+    /// A user and the number of its lane, or a client that has not signed in. Not known after a load.
+    owner: Option<(Asker, u8)>,
     /// The leader of the partitions.
     pub(super) broker: i32,
     is_large: bool,
 }
 
 impl Lane {
-    pub(super) fn new(owner: Option<Owner>, broker: i32, size: Size) -> Self {
+    pub(super) fn new(owner: Option<&Asker>, broker: i32, size: Size) -> Self {
+        let owner = owner.map(|client| {
+            let sum = |octets: &[u8]| octets.iter().fold(0, |sum: u8, octet| sum.wrapping_add(*octet));
+            let number = match client.address() {
+                Some(IpAddr::V4(address)) => sum(&address.octets()),
+                Some(IpAddr::V6(address)) => sum(&address.octets()),
+                None => 0,
+            };
+            (client.everywhere().unwrap_or_else(|| client.clone()), number % LANES_OF_USER)
+        });
         Self { owner, broker, is_large: size.0 >= LARGE_PARTITIONS.ilog2() }
     }
 }
@@ -201,7 +212,15 @@ mod tests {
 
     #[test]
     fn users_at_one_address_have_their_own_lanes() {
-        let lane = |user: &str| Lane::new(Some(Owner::new(&user.into(), "10.0.0.1")), 1, Size::of(3));
+        let lane =
+            |user: &str| Lane::new(Some(&Asker::from_broker(&format!("{user}@10.0.0.1"))), 1, Size::of(3));
         assert_ne!(lane("eve"), lane("bob"));
+    }
+
+    #[test]
+    fn a_user_with_many_addresses_has_only_a_few_lanes() {
+        let lane = |host| Lane::new(Some(&Asker::from_broker(&format!("eve@10.0.0.{host}"))), 1, Size::of(3));
+        let lanes: std::collections::HashSet<_> = (0..250).map(lane).collect();
+        assert_eq!(lanes.len(), usize::from(LANES_OF_USER));
     }
 }

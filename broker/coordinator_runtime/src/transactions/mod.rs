@@ -37,7 +37,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::caller::Caller;
-use crate::client_memory::{ClientMemory, ShardMemory};
+use crate::client_memory::ClientMemory;
 use crate::groups::GroupService;
 use crate::peers::Peers;
 use crate::shard::{Shard, reply_of};
@@ -146,29 +146,28 @@ impl TransactionService {
 
     /// Carries a command out and gives its reply, when that is true.
     pub async fn submit<Q: Question<Command, Reply>>(&self, caller: &Caller, question: Q) -> Q::Reply {
-        self.submit_of(caller, None, question).await
+        self.submit_for(caller, &Caller::default(), question).await
     }
 
-    /// Likewise, for the client at an address: what the command needs in memory counts against that.
-    pub async fn submit_of<Q: Question<Command, Reply>>(
+    /// Likewise, for a broker that adds partitions for `producer`. An id without an owner counts for that client from now on.
+    pub async fn submit_for<Q: Question<Command, Reply>>(
         &self,
         caller: &Caller,
-        client_host: Option<&str>,
+        producer: &Caller,
         question: Q,
     ) -> Q::Reply {
-        let outcome = self.carry_out(caller, client_host, question.clone().into()).await;
+        let outcome = self.carry_out(caller, producer, question.clone().into()).await;
         question.reply(outcome)
     }
 
     async fn carry_out(
         &self,
         caller: &Caller,
-        client_host: Option<&str>,
+        producer: &Caller,
         mut command: Command,
     ) -> Result<Reply, ErrorCode> {
-        let client = ShardMemory::address_of(client_host);
         for _ in 0..PRODUCER_IDS_PER_COMMAND_MAX {
-            let begun = self.shard_of(command.transactional_id())?.submit(caller, &command, client);
+            let begun = self.shard_of(command.transactional_id())?.submit(caller, &command, producer);
             match reply_of(begun).await? {
                 Reply::ProducerIdNeeded => {}
                 reply => return Ok(reply),

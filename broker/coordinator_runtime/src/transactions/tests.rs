@@ -37,6 +37,17 @@ async fn eventually(holds: impl Fn() -> bool) {
     tokio::time::timeout(PATIENCE, waiting).await.unwrap();
 }
 
+fn addition(producer_id: i64, partitions: Range<i32>) -> AddPartitions {
+    AddPartitions {
+        transactional_id: producer_id.to_string().as_str().into(),
+        producer_id,
+        producer_epoch: 0,
+        client_version: TransactionVersion::V2,
+        partitions: partitions.map(|partition| TopicPartition { topic: TOPIC.into(), partition }).collect(),
+        wait_ms_max: 0,
+    }
+}
+
 /// Each producer has its number as its transactional id.
 struct Node {
     replicas: Arc<ReplicaManager>,
@@ -76,7 +87,7 @@ impl Node {
 
     async fn submit<Q: Question<Command, Reply>>(&self, caller: &Caller, question: Q) -> Q::Reply {
         let command: Command = question.clone().into();
-        question.reply(reply_of(self.shard.submit(caller, &command, None)).await)
+        question.reply(reply_of(self.shard.submit(caller, &command, &Caller::default())).await)
     }
 
     async fn init(&self, caller: &Caller, producer_id: i64) {
@@ -94,17 +105,7 @@ impl Node {
 
     /// As a broker does it for a Produce request.
     async fn add(&self, producer_id: i64, partitions: Range<i32>) -> ErrorCode {
-        let command = AddPartitions {
-            transactional_id: producer_id.to_string().as_str().into(),
-            producer_id,
-            producer_epoch: 0,
-            client_version: TransactionVersion::V2,
-            partitions: partitions
-                .map(|partition| TopicPartition { topic: TOPIC.into(), partition })
-                .collect(),
-            wait_ms_max: 0,
-        };
-        self.submit(&Caller::default(), command).await
+        self.submit(&Caller::default(), addition(producer_id, partitions)).await
     }
 
     /// A whole transaction with one partition.
@@ -185,4 +186,18 @@ async fn a_stuck_partition_holds_up_neither_other_clients_nor_the_other_transact
     node.abort_in(&eve, 8, 2).await;
     eventually(|| node.has_ended(8)).await;
     assert!(!node.has_ended(7));
+}
+
+#[tokio::test]
+async fn an_id_without_an_owner_gets_the_producer_for_which_a_broker_adds_partitions() {
+    let (node, (eve, of_eve), (bob, of_bob)) =
+        (Node::start().await, user("eve", USER_BYTES_MAX), user("bob", USER_BYTES_MAX));
+    // As after a load, nobody owns it.
+    node.init(&Caller::default(), 7).await;
+    for (producer, end) in [(&eve, 10_000), (&bob, 10_001)] {
+        let command = addition(7, 0..end);
+        let reply = reply_of(node.shard.submit(&Caller::default(), &command.clone().into(), producer)).await;
+        assert_eq!(command.reply(reply), ErrorCode::None);
+    }
+    assert!(of_eve.load(Ordering::Relaxed) > 70_000 && of_bob.load(Ordering::Relaxed) == 0);
 }

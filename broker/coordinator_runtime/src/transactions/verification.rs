@@ -39,6 +39,8 @@ pub struct Question {
     pub partitions: Vec<TopicPartition>,
     /// Add them (transactions version 2), or else only look whether they are in the transaction.
     pub add: bool,
+    /// The producer's client. Its question waits for a connection behind those of the same user.
+    pub producer: Caller,
 }
 
 impl TransactionService {
@@ -57,7 +59,7 @@ impl TransactionService {
     }
 
     async fn ask_here(&self, question: &Question) -> Result<Vec<ErrorCode>, ErrorCode> {
-        let Question { transactional_id, producer_id, producer_epoch, partitions, add } = question;
+        let Question { transactional_id, producer_id, producer_epoch, partitions, add, producer } = question;
         if !add {
             return self.query(transactional_id, |machine| {
                 machine.verify(transactional_id, *producer_id, *producer_epoch, partitions)
@@ -71,7 +73,7 @@ impl TransactionService {
             partitions: partitions.clone(),
             wait_ms_max: ADDITION_WAIT_MS_MAX,
         };
-        Ok(vec![self.submit(&Caller::default(), command).await; partitions.len()])
+        Ok(vec![self.submit_for(&Caller::default(), producer, command).await; partitions.len()])
     }
 
     async fn ask_elsewhere(&self, question: &Question) -> Result<Vec<ErrorCode>, ErrorCode> {
@@ -87,7 +89,8 @@ impl TransactionService {
         if leader == replicas.shared().options.broker_id {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
-        let asked = self.coordinators.ask(replicas, leader, &request(question)).await;
+        let asked =
+            self.coordinators.ask_for(question.producer.owner(), replicas, leader, &request(question)).await;
         let answer = asked.map_err(|error| error.code())?;
         if answer.error_code != 0 {
             return Err(ErrorCode::from_code(answer.error_code));
@@ -144,6 +147,7 @@ fn request(question: &Question) -> AddPartitionsToTxnRequest {
             verify_only: !question.add,
             topics: topics.collect(),
         }],
+        owner: question.producer.owner().map(|owner| owner.to_string().into()),
         ..Default::default()
     }
 }

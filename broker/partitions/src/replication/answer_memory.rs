@@ -1,11 +1,10 @@
 //! Limits the memory of answers that this node reads from brokers on behalf of clients that use HTTP. A small request can ask for
 //! a batch of 128 MiB, and a client can have many requests. What brokers read for themselves is not counted and never waits.
 
-use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use ottla_security::turns::Asker;
+use ottla_security::asker::{Asker, Usage, user_share};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -48,17 +47,18 @@ struct Pool {
 #[derive(Debug, Default)]
 struct Held {
     bytes: usize,
-    by_client: HashMap<Asker, usize>,
+    usage: Usage,
 }
 
 impl Held {
     /// Counts the bytes if there is room.
     fn take(&mut self, client: &Asker, bytes: usize) -> bool {
-        let own_bytes = self.by_client.get(client).copied().unwrap_or(0);
-        let has_room = self.bytes < NODE_BYTES_MAX && own_bytes < CLIENT_BYTES_MAX;
+        let (own_bytes, user_bytes) = (self.usage.of_client(client), self.usage.of_user(client));
+        let fits_user = user_bytes == own_bytes || user_bytes + bytes <= user_share(NODE_BYTES_MAX);
+        let has_room = self.bytes < NODE_BYTES_MAX && own_bytes < CLIENT_BYTES_MAX && fits_user;
         if has_room {
             self.bytes += bytes;
-            self.by_client.insert(client.clone(), own_bytes + bytes);
+            self.usage.add(client, bytes);
         }
         has_room
     }
@@ -96,12 +96,7 @@ impl Drop for Reserved {
     fn drop(&mut self) {
         let mut held = self.pool.held.lock();
         held.bytes -= self.bytes;
-        if let Some(own_bytes) = held.by_client.get_mut(&self.client) {
-            *own_bytes -= self.bytes;
-            if *own_bytes == 0 {
-                held.by_client.remove(&self.client);
-            }
-        }
+        held.usage.subtract(&self.client, self.bytes);
         drop(held);
         self.pool.freed.notify_waiters();
     }
@@ -133,7 +128,7 @@ mod tests {
     const MOMENT: Duration = Duration::from_millis(100);
 
     fn client(name: &str) -> Asker {
-        Asker::new(name, "10.0.0.1")
+        Asker::named(name)
     }
 
     #[tokio::test]
@@ -146,7 +141,16 @@ mod tests {
         assert_eq!(pool.held.lock().bytes, NODE_BYTES_MAX);
         drop((slice, second));
         drop(pool.reserve(client("c"), 1).await);
-        assert!(pool.held.lock().by_client.is_empty());
+        assert!(pool.held.lock().usage.is_empty());
+    }
+
+    #[test]
+    fn a_user_with_many_addresses_leaves_room_for_others() {
+        let (mut held, eve) = (Held::default(), ottla_security::Principal::user("eve"));
+        let taken =
+            (0..250).filter(|host| held.take(&Asker::new(&eve, [10, 0, 0, *host].into()), CLIENT_BYTES_MAX));
+        assert_eq!(taken.count(), 3);
+        assert!(held.take(&client("bob"), CLIENT_BYTES_MAX));
     }
 
     /// Asks a broker whose answer has so many bytes.

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use ottla_api::BrokerContext;
 use ottla_metadata::config::get_i64;
-use ottla_security::turns::Asker;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -75,7 +74,7 @@ impl Instances {
         name: &str,
         settings: Settings,
     ) -> Result<()> {
-        let (key, identity) = (key(client, group, name), &client.identity);
+        let key = key(client, group, name);
         let mut all = self.all.lock();
         let Entry::Vacant(entry) = all.entry(key.clone()) else {
             return Err(Code::NAME_TAKEN.because(format!(
@@ -83,11 +82,7 @@ impl Instances {
             )));
         };
         // Only their addresses tell anonymous clients apart.
-        let user = if identity.principal.is_anonymous() {
-            client.asker.clone()
-        } else {
-            Asker::new(&identity.principal, "")
-        };
+        let user = client.asker.everywhere().unwrap_or_else(|| client.asker.clone());
         let place =
             self.places.take(&user, "consumer instances; delete some, or raise ottla.rest.consumers.max")?;
         let instance = entry.insert(Arc::new(Instance::new(group, settings, self.stop.child_token())));

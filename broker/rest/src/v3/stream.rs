@@ -24,7 +24,7 @@ use crate::http::{self, BODY_COPIES, Call};
 use crate::json;
 use crate::limits::{BATCH_BYTES_MAX, PATIENCE, STREAM_IDLE_MAX, STREAM_RECORDS_MAX, TURN_MAX};
 use crate::node::Place;
-use crate::producer::{self, NewRecord};
+use crate::producer::{self, NewRecord, Outcome};
 use crate::routes::Service;
 use crate::throttle::Quota;
 
@@ -153,11 +153,12 @@ impl Input {
 impl Stream {
     /// An error is the last answer of the stream.
     async fn run(&mut self, first: (Vec<u8>, Held)) -> Result<()> {
-        let mut next = Some(first);
+        let (client, mut next) = (self.client.clone(), Some(first));
         while let Some(first) = next {
             self.client.user.throttle.wait(Quota::Requests, Instant::now() + PATIENCE).await?;
             let mut round = Round::default();
-            let gathered = self.gather(first, &mut round).await;
+            // Invalid records reach no broker, so nothing else counts their time.
+            let gathered = client.counted(Box::pin(self.gather(first, &mut round))).await;
             let lines = write(&self.client, &self.topic, round).await;
             self.send(lines).await?;
             gathered?;
@@ -216,8 +217,18 @@ async fn write(client: &Client, topic_name: &str, round: Round) -> Vec<u8> {
         Ok(topic) => producer::write(client, &topic, round.records).await,
         Err(error) => vec![Err(error); round.records.len()],
     };
+    client.counted(async { lines(client, topic_name, round.documents, outcomes) }).await
+}
+
+/// A line for each document. Those that are `Ok` have an outcome.
+fn lines(
+    client: &Client,
+    topic_name: &str,
+    documents: Vec<Result<[Option<Described>; 2]>>,
+    outcomes: Vec<Outcome>,
+) -> Vec<u8> {
     let (image, mut outcomes, mut lines) = (client.image(), outcomes.into_iter(), Vec::new());
-    for document in round.documents {
+    for document in documents {
         let answer = document.and_then(|[key, value]| {
             let (produced, timestamp_ms) = outcomes.next().ok_or_else(RestError::stopping)??;
             let timestamp = DateTime::from_timestamp_millis(timestamp_ms)

@@ -26,7 +26,7 @@ impl Growth {
     /// Begins to count, if batches can grow in this partition.
     pub(super) fn watch(&mut self, replica: &Partition, quotas: &Arc<Quotas>, call: &Call) {
         if self.charge.is_none() && replica.recompresses() {
-            self.charge = Some(WriteCharge::of_batches(quotas, call));
+            self.charge = Some(WriteCharge::of_request(quotas, call));
         }
     }
 

@@ -106,7 +106,7 @@ pub(super) fn handle(
     }
     let context = Arc::clone(context);
     Answer::Exclusive(Box::pin(async move {
-        let verified = questions.ask(&context).await;
+        let verified = questions.ask(&context, &call).await;
         append(&context, call, access, request, verified, allowance).0.response().await
     }))
 }

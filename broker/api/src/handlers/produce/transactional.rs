@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use ottla_coordinator::group::TopicPartition;
 use ottla_coordinator::transaction::verification::{VerificationGuard, error_for_produce};
+use ottla_coordinator_runtime::caller::Caller;
 use ottla_coordinator_runtime::transactions::verification::Question;
 use ottla_partitions::{Partition, Standing, is_transactional};
 use ottla_wire::encode::Records;
@@ -17,7 +18,9 @@ use ottla_wire::text::Text;
 
 use super::BY_ID_FROM;
 use crate::context::BrokerContext;
+use crate::handlers::Call;
 use crate::handlers::authorization::{Access, Operation};
+use crate::quotas::WriteCharge;
 
 /// From this version on the leader adds its partition to the transaction.
 const ADDS_FROM: i16 = 12;
@@ -127,7 +130,8 @@ impl Questions {
     }
 
     /// Asks until every partition has an answer that counts, or none.
-    pub(super) async fn ask(self, context: &BrokerContext) -> Verified {
+    pub(super) async fn ask(self, context: &BrokerContext, call: &Call) -> Verified {
+        let producer = Caller::new(WriteCharge::of_request(&context.quotas, call));
         let Self { version, transactional_id, mut asking } = self;
         let mut verified = BTreeMap::new();
         for attempt in 1..=ATTEMPTS_MAX {
@@ -142,6 +146,7 @@ impl Questions {
                     producer_epoch,
                     partitions: of_producer.iter().map(|one| one.partition.clone()).collect(),
                     add: version >= ADDS_FROM,
+                    producer: producer.clone(),
                 };
                 let codes = context.transactions.ask(&question).await;
                 let codes = codes.unwrap_or_else(|error| vec![error; of_producer.len()]);

@@ -8,7 +8,7 @@ use ottla_coordinator_runtime::caller::Account;
 use ottla_coordinator_runtime::schemas::Patience;
 use ottla_link::control_runtime::aside;
 use ottla_security::memory::Memory;
-use ottla_security::turns::{Asker, Turns};
+use ottla_security::turns::{Asker, Taken, Turns};
 use ottla_wire::messages::ProduceResponse;
 use ottla_wire::messages::produce_response::PartitionResponse;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit};
@@ -84,16 +84,13 @@ impl<'a> Queue<'a> {
     ///
     /// The request leaves the queue while it waits for room, because the requests behind it may have nothing to do with that rate. It checks
     /// again when it is back at the front. Otherwise, all requests that waited would use the same room.
-    async fn next_turn(
-        &mut self,
-        charge: Option<&WriteCharge>,
-    ) -> Result<OwnedSemaphorePermit, AcquireError> {
+    async fn next_turn(&mut self, charge: Option<&WriteCharge>) -> Result<Taken, AcquireError> {
         loop {
             if self.first.is_none() {
                 self.first = Some(self.turns.first_in_queue(self.asker).await?);
             }
             let Some(charge) = charge.filter(|charge| charge.is_overdrawn()) else {
-                return self.turns.next().await;
+                return self.turns.next(self.asker).await;
             };
             self.first = None;
             charge.wait_for_room().await;
@@ -127,7 +124,7 @@ mod tests {
             listener: "clients".into(),
             caller: Caller::default(),
         };
-        let charge = WriteCharge::of_batches(&Quotas::new(QuotaWindows::default()), &call);
+        let charge = WriteCharge::of_request(&Quotas::new(QuotaWindows::default()), &call);
         let (turns, asker) = (Turns::default(), Asker::from(&call));
         let another_has_a_turn = || Queue::new(&turns, &asker).next_turn(None).now_or_never().is_some();
         let mut queue = Queue::new(&turns, &asker);
