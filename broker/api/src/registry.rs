@@ -26,7 +26,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// A client that a quota would delay for longer gets an error instead.
 const THROTTLE_MAX: Duration = Duration::from_secs(2);
 
-/// Each client has one expensive read and one change under way at most, so that it cannot make others wait for long.
+/// Each user has one expensive read and one change under way at most, so that it cannot make others wait for long. A client that waits
+/// for its quota holds up only its own requests.
 #[derive(Debug, Default)]
 pub struct RegistryQueues {
     reads: Turns,
@@ -96,12 +97,14 @@ impl Asking<'_> {
         if let Some(answer) = self.read().await? {
             return Ok(answer);
         }
-        let first = self.context.registry_queues.changes.first_of_user(&Asker::from(self.identity)).await;
+        let (queues, asker) = (&self.context.registry_queues.changes, Asker::from(self.identity));
+        let first = queues.first_in_queue(&asker).await;
         let count = |bytes| {
             self.context.quotas.count_bytes(QuotaKind::Produce, &self.identity.principal, CLIENT_ID, bytes)
         };
         keep_to_quota(count(0)).await?;
         count(self.call.body.len() as u64);
+        let first_of_user = queues.first_of_user(&asker).await;
         let is_passing = |refusal: &Refusal| {
             refusal.is(Reason::NoLeader) || (refusal.is(Reason::LeaderLost) && self.request.is_repeatable())
         };
@@ -112,7 +115,7 @@ impl Asking<'_> {
             }
             sleep(RETRY_PAUSE).await;
         };
-        drop(first);
+        drop((first_of_user, first));
         // Lookups by id do not catch up. After a permanent delete, they should not find the schema here.
         self.context.schemas.try_to_catch_up().await;
         Ok(answer)
@@ -145,11 +148,13 @@ impl Asking<'_> {
         if let Some(answer) = self.context.schemas.look(quickly).await? {
             return Some(answer);
         }
-        let _first = self.context.registry_queues.reads.first_of_user(&Asker::from(self.identity)).await;
+        let (queues, asker) = (&self.context.registry_queues.reads, Asker::from(self.identity));
+        let _first = queues.first_in_queue(&asker).await;
         let count = |took| self.context.quotas.count_time(&self.identity.principal, CLIENT_ID, took);
         if let Err(refusal) = keep_to_quota(count(Duration::ZERO)).await {
             return Some(Err(refusal));
         }
+        let _first_of_user = queues.first_of_user(&asker).await;
         let timed = |registry: &Registry| {
             let began = Instant::now();
             let answer = answer(registry);

@@ -208,7 +208,7 @@ mod tests {
     use super::*;
 
     fn address(host: &str) -> Asker {
-        Asker::at_host(&Principal::anonymous(), host)
+        Asker::at_host(&Principal::anonymous(), host).by_network()
     }
 
     fn needs(group: &str, bytes: usize) -> Vec<(Text, usize)> {

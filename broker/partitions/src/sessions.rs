@@ -282,7 +282,13 @@ impl FetchSessions {
         let size = shell.update(request);
         let is_follower = request.replica.is_some();
         let user = (!is_follower && !request.owner.is_anonymous()).then(|| Arc::clone(&request.owner.name));
-        let kept = self.cache.lock().insert(now_ms, id, is_follower, user, size, Arc::clone(&shell));
+        let mut cache = self.cache.lock();
+        let unused = cache.make_room(now_ms, is_follower, user.as_deref(), size);
+        let kept = cache.insert(now_ms, id, is_follower, user, size, Arc::clone(&shell));
+        drop(cache);
+        for ended in unused {
+            ended.close();
+        }
         if let Some(evicted) = kept.map_err(CloseAtEnd)? {
             evicted.close();
         }

@@ -369,6 +369,20 @@ impl<S: Clone> SessionCache<S> {
         self.entries.get(&id).map(|entry| &entry.shell)
     }
 
+    /// Call this before [`Self::insert`]. If the partitions of the new session do not fit, it ends the sessions of the same kind that
+    /// were not used for [`EVICTION_MS`], and gives them back.
+    pub fn make_room(&mut self, now_ms: u64, is_privileged: bool, user: Option<&str>, size: usize) -> Vec<S> {
+        if self.room(is_privileged, user).is_some_and(|room| size <= room) {
+            return Vec::new();
+        }
+        let unused = self.entries.extract_if(|_, entry| {
+            entry.is_privileged == is_privileged && now_ms.saturating_sub(entry.used_ms) > EVICTION_MS
+        });
+        let ended: Vec<_> = unused.map(|(_, entry)| entry.shell).collect();
+        self.evictions += ended.len() as u64;
+        ended
+    }
+
     /// Keeps a new session if there is room. Gives back what lost its place: an older session, or this one.
     pub fn insert(
         &mut self,
@@ -653,5 +667,20 @@ mod tests {
         assert_eq!(cache.insert(0, 5, false, Some("bob".into()), 1, 5), Ok(None));
         assert_eq!(cache.insert(EVICTION_MS + 2, 6, false, eve(), 1, 6), Ok(Some(1)), "it replaces its own");
         assert_eq!(cache.resize(6, CONSUMERS_PARTITIONS_MAX - 10), Some(6));
+    }
+
+    #[test]
+    fn unused_sessions_give_up_their_partitions_while_slots_are_free() {
+        let (mut cache, third, late_ms) =
+            (SessionCache::new(9), CONSUMERS_PARTITIONS_MAX / 3, EVICTION_MS + 1);
+        for id in 1..=4 {
+            cache.insert(0, id, id == 4, None, third, id).unwrap();
+        }
+        cache.touch(late_ms, 3).unwrap();
+        assert!(cache.make_room(EVICTION_MS, false, None, 2 * third).is_empty(), "all are in use");
+        assert!(cache.make_room(late_ms, false, None, 1).is_empty(), "it fits");
+        assert_eq!(cache.make_room(late_ms, false, None, 2 * third).len(), 2);
+        assert_eq!(cache.insert(late_ms, 5, false, None, 2 * third, 5), Ok(None));
+        assert!(cache.get(3).is_some() && cache.get(4).is_some());
     }
 }

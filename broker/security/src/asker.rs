@@ -17,7 +17,7 @@ pub fn user_share(all: usize) -> usize {
     all - all / 4
 }
 
-/// A client: a user at one address. All IPv6 addresses of one network are the same. The default is nobody in particular.
+/// A client: a user at one address. The default is nobody in particular.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Asker {
     /// `None`: it has not signed in.
@@ -28,15 +28,15 @@ pub struct Asker {
 impl Asker {
     /// A user at an address.
     pub fn new(user: &Principal, address: IpAddr) -> Self {
-        Self { user: signed_in(user), address: Some(network(address)) }
+        Self { user: signed_in(user), address: Some(address.to_canonical()) }
     }
 
     /// The same, for an address as requests and ACLs have it.
     pub fn at_host(user: &Principal, host: &str) -> Self {
-        Self { user: signed_in(user), address: host.parse().ok().map(network) }
+        Self { user: signed_in(user), address: host.parse().ok().as_ref().map(IpAddr::to_canonical) }
     }
 
-    /// A client that has not logged in yet.
+    /// A client that has not logged in yet. All IPv6 addresses of one network are the same.
     pub fn stranger(address: IpAddr) -> Self {
         Self { user: None, address: Some(network(address)) }
     }
@@ -60,6 +60,13 @@ impl Asker {
     /// `None`: it stands for all addresses, or has none.
     pub fn address(&self) -> Option<IpAddr> {
         self.address
+    }
+
+    /// The same client, but all IPv6 addresses of one network count as one. A single host can have all of them, so this is for limits
+    /// where each new address would get memory or writes at once. It is not for turns: the network can also have hundreds of machines.
+    #[must_use]
+    pub fn by_network(self) -> Self {
+        Self { address: self.address.map(network), ..self }
     }
 
     /// Its user at all addresses. `None`: it has not signed in, so it can be anybody.
@@ -153,7 +160,9 @@ pub(crate) mod tests {
     #[test]
     fn another_broker_reads_the_same_client() {
         let of_network = |host| Asker::at_host(&Principal::user("a@b"), host);
-        assert_eq!(of_network("fd00::1"), of_network("fd00::2"));
+        assert_ne!(of_network("fd00::1"), of_network("fd00::2"));
+        assert_eq!(of_network("fd00::1").by_network(), of_network("fd00::2").by_network());
+        assert_eq!(of_network("::ffff:10.0.0.1"), of_network("10.0.0.1"));
         for client in [of_network("fd00::1"), asker(ANONYMOUS, 1), Asker::named("eve"), Asker::default()] {
             assert_eq!(Asker::from_broker(&client.to_string()), client);
         }

@@ -84,7 +84,7 @@ pub struct Recipient {
 impl Recipient {
     /// `close` is cancelled when the connection has to give its memory back.
     pub fn new(memory: &'static Memory, user: &Principal, address: IpAddr, close: CancellationToken) -> Self {
-        Self { memory, client: Asker::new(user, address), close }
+        Self { memory, client: Asker::new(user, address).by_network(), close }
     }
 
     /// Whether a request of this API has to wait until the client has read earlier answers.

@@ -13,6 +13,7 @@ use tokio::sync::{AcquireError, Notify, OwnedSemaphorePermit, Semaphore};
 
 pub use crate::asker::Asker;
 use crate::asker::user_share;
+use crate::memory::Memory;
 
 /// Semaphores of clients that are kept before those that nobody uses are forgotten.
 const SEMAPHORES_KEPT: usize = 1_000;
@@ -28,8 +29,6 @@ const CHANGES_MAX: usize = 32;
 const CHANGES_PER_CLIENT_MAX: usize = 4;
 /// KiB of requests of one client that can wait for their turns.
 const WAITING_KIB_MAX: u32 = 32 * 1024;
-/// And those of one user: its share of the default `ottla.network.memory.bytes`.
-const WAITING_KIB_OF_USER_MAX: usize = 192 * 1024;
 
 /// A semaphore for each client. Those that nobody uses are forgotten.
 #[derive(Debug)]
@@ -44,6 +43,11 @@ impl ByAsker {
     }
 
     fn of(&self, asker: &Asker) -> Arc<Semaphore> {
+        self.with_permits(asker, self.permits)
+    }
+
+    /// A semaphore that is in use keeps the number of permits that it has.
+    fn with_permits(&self, asker: &Asker, permits: usize) -> Arc<Semaphore> {
         let mut semaphores = self.semaphores.lock();
         if let Some(semaphore) = semaphores.get(asker).and_then(Weak::upgrade) {
             return semaphore;
@@ -54,15 +58,9 @@ impl ByAsker {
             let in_use = semaphores.len();
             semaphores.reserve(in_use);
         }
-        let semaphore = Arc::new(Semaphore::new(self.permits));
+        let semaphore = Arc::new(Semaphore::new(permits));
         semaphores.insert(asker.clone(), Arc::downgrade(&semaphore));
         semaphore
-    }
-
-    /// Takes permits of the asker's user. `None`: it has too few left. A client that has not signed in needs none.
-    fn try_with_user(&self, asker: &Asker, permits: u32, other: OwnedSemaphorePermit) -> Option<Taken> {
-        let of_user = asker.everywhere().map(|user| self.of(&user).try_acquire_many_owned(permits));
-        Some(Taken { _permit: other, _of_user: of_user.transpose().ok()? })
     }
 
     /// Waits for a permit of the asker's user, if it has signed in.
@@ -88,6 +86,13 @@ pub struct Taken {
     _of_user: Option<OwnedSemaphorePermit>,
 }
 
+impl From<OwnedSemaphorePermit> for Taken {
+    /// For what does not count for a user.
+    fn from(permit: OwnedSemaphorePermit) -> Self {
+        Self { _permit: permit, _of_user: None }
+    }
+}
+
 impl Capacity {
     /// So many permits for all users together.
     pub fn new(all: usize) -> Self {
@@ -97,7 +102,13 @@ impl Capacity {
     /// `None`: the node or the user has too few left.
     pub fn try_take(&self, asker: &Asker, permits: usize) -> Option<Taken> {
         let permits = u32::try_from(permits).ok()?;
-        self.users.try_with_user(asker, permits, Arc::clone(&self.all).try_acquire_many_owned(permits).ok()?)
+        // The user's come first. Otherwise a user above its share would hold, for a moment, the permits that are left for others.
+        let of_user = asker.everywhere().map(|user| self.users.of(&user).try_acquire_many_owned(permits));
+        let of_user = of_user.transpose().ok()?;
+        Some(Taken {
+            _permit: Arc::clone(&self.all).try_acquire_many_owned(permits).ok()?,
+            _of_user: of_user,
+        })
     }
 
     /// Waits for one permit. What exceeds a user's share waits in the user's own queue, where it is not ahead of others.
@@ -129,7 +140,7 @@ pub struct Turns {
     queues: ByAsker,
     /// A permit for each KiB of requests that wait.
     waiting: ByAsker,
-    /// The same for each user.
+    /// The same for each user. It gets its share of `ottla.network.memory.bytes`, and at least as much as one client.
     waiting_of_users: ByAsker,
 }
 
@@ -176,7 +187,7 @@ impl Turns {
             turn: Capacity { users, ..Capacity::new(at_once) },
             queues: ByAsker::new(of_one_client),
             waiting: ByAsker::new(WAITING_KIB_MAX as usize),
-            waiting_of_users: ByAsker::new(WAITING_KIB_OF_USER_MAX),
+            waiting_of_users: ByAsker::new(WAITING_KIB_MAX as usize),
         }
     }
 
@@ -211,19 +222,23 @@ impl Turns {
         self.queues.of(asker).acquire_owned().await
     }
 
-    /// Waits for a place in the client's queue and then in its user's. This is for work that waits for its turn somewhere else.
-    pub async fn first_of_user(&self, asker: &Asker) -> Result<Taken, AcquireError> {
-        let of_client = self.first_in_queue(asker).await?;
-        Ok(Taken { _permit: of_client, _of_user: self.turn.users.wait_as_user(asker).await? })
+    /// Waits behind the user's other addresses. Call it after [`Self::first_in_queue`], for work that waits for its turn somewhere else.
+    pub async fn first_of_user(&self, asker: &Asker) -> Result<Option<OwnedSemaphorePermit>, AcquireError> {
+        self.turn.users.wait_as_user(asker).await
     }
 
     /// Counts the bytes of a request that waits, until the result is dropped. `None`: too much of this client or of its user waits
     /// already. A request may be larger than the client's limit if it is the only one.
     pub fn wait_with(&self, asker: &Asker, bytes: usize) -> Option<Taken> {
-        self.waiting_of_users.try_with_user(asker, waiting_kib(bytes), self.count_for_client(asker, bytes)?)
+        let of_client = self.count_for_client(asker, bytes)?;
+        // The broker can set the limit after it has made these turns.
+        let kib_max = (user_share(Memory::of_process().max()) / 1024).max(self.waiting_of_users.permits);
+        let of_user = asker.everywhere().map(|user| self.waiting_of_users.with_permits(&user, kib_max));
+        let of_user = of_user.map(|kib| kib.try_acquire_many_owned(waiting_kib(bytes)));
+        Some(Taken { _permit: of_client, _of_user: of_user.transpose().ok()? })
     }
 
-    /// Like [`Self::wait_with`], for callers that limit users with a [`Capacity`] of their own.
+    /// Like [`Self::wait_with`], but without a limit for the user.
     pub fn count_for_client(&self, asker: &Asker, bytes: usize) -> Option<OwnedSemaphorePermit> {
         self.waiting.of(asker).try_acquire_many_owned(waiting_kib(bytes)).ok()
     }

@@ -89,7 +89,7 @@ async fn limit(State(clients): State<Arc<Clients>>, request: Request) -> Result<
         let text = "clients that have not authenticated cannot use gRPC reflection";
         return Err(Status::permission_denied(text).into_http());
     }
-    let client = Asker::new(&caller.principal, caller.address.ip());
+    let client = Asker::new(&caller.principal, caller.address.ip()).by_network();
     Ok(request.map(|body| Arc::clone(if is_stranger { strangers } else { users }).limit(client, body)))
 }
 

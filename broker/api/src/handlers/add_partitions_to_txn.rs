@@ -26,7 +26,7 @@ use crate::context::BrokerContext;
 use crate::quotas::WriteCharge;
 
 /// From this version on several transactions are asked about at once.
-const MANY_FROM: i16 = 4;
+pub(super) const MANY_FROM: i16 = 4;
 /// From this version on brokers add for producers of transactions version 2.
 const VERSION_2_FROM: i16 = 5;
 

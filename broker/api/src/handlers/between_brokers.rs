@@ -58,6 +58,7 @@ pub(super) fn handle(
         .access_of(&client.principal.to_string().into(), &client.host)
         .cluster(Operation::ClusterAction)
         .ok()?;
+    client.asks_for_others = true;
     let correlation_id = header.correlation_id;
     match header.api_key {
         Relay::KEY => relay(dispatcher, client, header, Relay::read(decoder).ok()?),

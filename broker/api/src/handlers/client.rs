@@ -27,6 +27,8 @@ pub struct Client {
     pub is_signing_in: bool,
     /// It has fetched as a follower: brokers are not held to quotas of clients.
     pub is_broker: bool,
+    /// It is a broker that asks on behalf of its clients, for example to write markers.
+    pub asks_for_others: bool,
     /// It has sent a Produce request on this connection.
     pub has_produced: bool,
     /// The least that its last request counts as if it has to wait, until the connection has taken note of it.
@@ -51,6 +53,7 @@ impl Client {
             principal: Arc::new(Principal::anonymous()),
             is_signing_in: false,
             is_broker: false,
+            asks_for_others: false,
             has_produced: false,
             held_bytes: 0,
             software: None,

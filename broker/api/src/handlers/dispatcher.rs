@@ -11,6 +11,7 @@ use ottla_wire::decode::{DecodeError, Decoder};
 use ottla_wire::header::RequestHeader;
 use ottla_wire::messages::{self, Message};
 
+use super::authorization::Operation;
 use super::{Answer, Call, Client};
 use crate::context::BrokerContext;
 use crate::metrics::Handled;
@@ -187,6 +188,9 @@ impl Dispatcher {
             }
             return Answer::Close(format!("{api_key:?} version {} is not supported", header.api_version));
         }
+        if !client.asks_for_others && is_for_others(&call) {
+            client.asks_for_others = self.context.access(&call).has_cluster(Operation::ClusterAction);
+        }
         let charge = RequestCharge::new(&self.context.quotas, client, &call);
         let caller = WriteCharge::caller(&self.context.quotas, &call);
         call.caller = caller.clone();
@@ -197,6 +201,20 @@ impl Dispatcher {
         let answer = RequestCharge::apply(charge, client, started, answer);
         client.handled = Handled::new(api_key, started);
         answer
+    }
+}
+
+/// Whether brokers send this request on behalf of their clients.
+fn is_for_others(call: &Call) -> bool {
+    match call.api_key {
+        ApiKey::AddPartitionsToTxn => call.version >= super::add_partitions_to_txn::MANY_FROM,
+        ApiKey::WriteTxnMarkers
+        | ApiKey::InitializeShareGroupState
+        | ApiKey::ReadShareGroupState
+        | ApiKey::WriteShareGroupState
+        | ApiKey::DeleteShareGroupState
+        | ApiKey::ReadShareGroupStateSummary => true,
+        _ => false,
     }
 }
 

@@ -1,12 +1,12 @@
 //! ListOffsets 1-11: returns the offset for a time, the first or last offset, or the offset with the newest timestamp.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use ottla_link::log_limit::LogLimit;
 use ottla_partitions::{Isolation, OffsetQuery, OffsetSearch};
-use ottla_security::turns::Asker;
+use ottla_security::turns::{Asker, Capacity};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::list_offsets_request::{Partition as AskedPartition, Topic as Asked};
 use ottla_wire::messages::list_offsets_response::{Partition, Topic};
@@ -20,6 +20,9 @@ use crate::context::BrokerContext;
 
 /// After so much time, a client's search lets those of others go on.
 const TURN_MAX: Duration = Duration::from_millis(100);
+/// Searches that have begun. Each keeps a thread while it waits for its next turn. If they had all 512 threads for blocking work, the
+/// search whose turn it is could not begin, and none would ever go on.
+static BEGUN: LazyLock<Capacity> = LazyLock::new(|| Capacity::new(128));
 
 /// A search that waits for tiered storage looks again after this time, and then twice as long each time, up to the maximum.
 const DOWNLOAD_CHECK_MIN: Duration = Duration::from_millis(5);
@@ -96,11 +99,12 @@ async fn search(
 ) -> ListOffsetsResponse {
     let (asking, asked) = (Arc::clone(asking), Arc::clone(&request));
     let first = asking.context.searches.first_in_queue(asker).await;
+    let begun = BEGUN.take(asker).await;
     let mut turn = asking.context.searches.next(asker).await.ok();
     let asker = asker.clone();
     let answered = tokio::task::spawn_blocking(move || {
         // The turn lasts as long as the search, even if the client has gone.
-        let _first = first;
+        let _places = (first, begun);
         let (runtime, mut began) = (Handle::current(), Instant::now());
         // A request can ask for thousands of searches, and one search can go over gigabytes: others come in between.
         let mut let_others_search = || {

@@ -252,9 +252,7 @@ enum Turn {
     Queued,
     Granted(Place),
     /// Other connections come first. It keeps its client's place until then.
-    Over {
-        _place: Place,
-    },
+    Over(Place),
 }
 
 /// How a connection went on that holds memory.
@@ -295,10 +293,15 @@ impl Connection {
                 active_at = Instant::now();
                 continue;
             }
+            if let Turn::Over(place) = &mut self.turn
+                && self.outbox.has_file()
+            {
+                place.leave_to_other_clients();
+            }
             // Also if the outbox is empty: the last bytes of an answer can still wait in the buffer of TLS.
             let drained = self.outbox.write(&mut write_side).await?;
             self.clock.written(self.outbox.bytes());
-            if matches!(self.turn, Turn::Over { .. }) {
+            if matches!(self.turn, Turn::Over(_)) {
                 tokio::task::yield_now().await;
                 self.turn = Turn::Free;
             }
@@ -402,7 +405,11 @@ impl Connection {
                     self.guest.speaks();
                 }
                 self.client.is_signing_in = !self.authentication.is_done();
-                (self.context.handler)(&mut self.client, frame)
+                let answer = (self.context.handler)(&mut self.client, frame);
+                if self.client.asks_for_others {
+                    self.pace.leave_queue_of_user();
+                }
+                answer
             }
             Admitted::Answer(response) => Answer::Ready(response),
             Admitted::Known(response, principal) => {
@@ -579,8 +586,8 @@ impl Connection {
             self.pace.note_turn(began, ended);
         }
         self.turn = match std::mem::replace(&mut self.turn, Turn::Free) {
-            Turn::Granted(place) => Turn::Over { _place: place },
-            Turn::Free if is_long => Turn::Over { _place: Place::default() },
+            Turn::Granted(place) => Turn::Over(place),
+            Turn::Free if is_long => Turn::Over(Place::default()),
             other => other,
         };
         Ok(any)

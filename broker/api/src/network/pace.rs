@@ -29,17 +29,35 @@ const FEW_CONNECTIONS: usize = 16;
 #[derive(Debug)]
 pub(super) struct Pace {
     of_client: Arc<Queue>,
-    /// `None`: the client has not signed in.
+    /// `None`: the client has not signed in, or is a broker.
     of_user: Option<Arc<Queue>>,
 }
 
 /// A connection's places in its queues. They are free again when this is dropped.
-pub(super) type Place = [Option<OwnedSemaphorePermit>; 2];
+#[derive(Default)]
+pub(super) struct Place {
+    _of_client: Option<OwnedSemaphorePermit>,
+    of_user: Option<OwnedSemaphorePermit>,
+}
+
+impl Place {
+    /// Lets the user's other clients go on. They must not wait while this connection waits for a disk.
+    pub(super) fn leave_to_other_clients(&mut self) {
+        self.of_user = None;
+    }
+}
 
 impl Pace {
     pub(super) fn of(principal: &Principal, address: IpAddr) -> Self {
         let asker = Asker::new(principal, address);
-        Self { of_user: asker.everywhere().map(Queue::of), of_client: Queue::of(asker) }
+        let of_user = asker.everywhere().map(Queue::of);
+        // Without a user's queue, an IPv6 host could get a queue for each of its connections.
+        Self { of_client: Queue::of(if of_user.is_some() { asker } else { asker.by_network() }), of_user }
+    }
+
+    /// All brokers are the same user, and they ask on behalf of all clients. So one broker does not wait for another.
+    pub(super) fn leave_queue_of_user(&mut self) {
+        self.of_user = None;
     }
 
     fn queues(&self) -> impl Iterator<Item = &Arc<Queue>> {
@@ -62,19 +80,17 @@ impl Pace {
 
     /// Whether a connection needs a [`Self::place`] for its next turn.
     pub(super) fn must_queue(&self, now: Instant) -> bool {
-        self.queues().any(|queue| queue.has_many_connections() && queue.is_queueing(now))
+        self.queues().any(|queue| queue.is_queueing(now))
     }
 
-    /// Waits behind the client's other connections, and then behind the user's other clients.
+    /// Waits behind the client's other connections, and then behind the user's other clients if those queue up too.
     pub(super) async fn place(&self) -> Place {
-        let mut place = Place::default();
-        for (permit, queue) in place.iter_mut().zip([Some(&self.of_client), self.of_user.as_ref()]) {
-            if let Some(queue) = queue {
-                // Nobody closes the semaphore, so this does not fail.
-                *permit = Arc::clone(&queue.places).acquire_owned().await.ok();
-            }
-        }
-        place
+        let of_client = self.of_client.place().await;
+        let of_user = match &self.of_user {
+            Some(queue) if queue.is_queueing(Instant::now()) => queue.place().await,
+            _ => None,
+        };
+        Place { _of_client: of_client, of_user }
     }
 
     /// A connection has dispatched requests for this time.
@@ -126,8 +142,13 @@ impl Queue {
         Arc::strong_count(self) > FEW_CONNECTIONS
     }
 
-    fn is_queueing(&self, now: Instant) -> bool {
-        self.ms(now) < self.until_ms.load(Ordering::Relaxed)
+    fn is_queueing(self: &Arc<Self>, now: Instant) -> bool {
+        self.has_many_connections() && self.ms(now) < self.until_ms.load(Ordering::Relaxed)
+    }
+
+    /// `None` cannot happen, because nobody closes the semaphore.
+    async fn place(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.places).acquire_owned().await.ok()
     }
 }
 
@@ -147,6 +168,9 @@ mod tests {
 
     use super::*;
 
+    /// A turn that keeps the connections queueing until a test ends.
+    const LONG_ENOUGH: Duration = Duration::from_secs(600);
+
     #[tokio::test]
     async fn the_connections_of_a_user_queue_up_together_from_all_addresses() {
         for (user, queues) in
@@ -154,10 +178,25 @@ mod tests {
         {
             let all: Vec<_> = (0..20).map(|host| Pace::of(&user, [10, 0, 0, host].into())).collect();
             let now = Instant::now();
-            all[0].note_turn(now, now + LONG_TURN);
+            all[0].note_turn(now, now + LONG_ENOUGH);
             assert_eq!(all[1].must_queue(now), queues);
             let _place = all[0].place().await;
             assert_eq!(all[1].place().now_or_never().is_none(), queues);
         }
+    }
+
+    #[tokio::test]
+    async fn other_machines_wait_neither_for_short_turns_nor_for_a_disk_nor_as_brokers() {
+        let user = Principal::user("a company");
+        let mut all: Vec<_> = (0..20).map(|host| Pace::of(&user, [10, 0, 0, host].into())).collect();
+        let gets_place = |pace: &Pace| pace.place().now_or_never().is_some();
+        let _short = all[0].place().await;
+        assert!(gets_place(&all[1]));
+        all[0].note_turn(Instant::now(), Instant::now() + LONG_ENOUGH);
+        let mut long = all[2].place().await;
+        all[3].leave_queue_of_user();
+        assert!(!gets_place(&all[1]) && gets_place(&all[3]));
+        long.leave_to_other_clients();
+        assert!(gets_place(&all[1]) && !gets_place(&all[2]));
     }
 }

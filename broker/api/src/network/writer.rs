@@ -90,6 +90,11 @@ impl Outbox {
         !self.charges.is_empty()
     }
 
+    /// Whether the next write can wait for a disk.
+    pub(crate) fn has_file(&self) -> bool {
+        self.pieces.iter().any(|piece| matches!(piece, Piece::File(_)))
+    }
+
     /// Bytes that the client took so far.
     pub(crate) fn written_bytes(&self) -> u64 {
         self.written_bytes

@@ -25,6 +25,9 @@ const FREE_FACTOR: usize = 32;
 const RATE_WITHOUT_QUOTA: f64 = 8.0 * 1024.0 * 1024.0;
 /// The same for a user at all its addresses.
 const RATE_OF_USER_WITHOUT_QUOTA: f64 = 4.0 * RATE_WITHOUT_QUOTA;
+/// A client waits for its user's rate for so long after it has added to it, in milliseconds. Its next write counts again, so a shorter time
+/// would let many addresses write more.
+const SHARES_DEBT_MS: u64 = 60_000;
 /// Bytes per second that the coordinators write for a client however low its quota is. Users who only consume often have a tiny one.
 const RATE_MIN: f64 = 1024.0 * 1024.0;
 /// The longest pause, in milliseconds. The same connection carries a member's heartbeats.
@@ -90,6 +93,7 @@ impl WriteCharge {
         owner: Asker,
         request_bytes: usize,
     ) -> Self {
+        let owner = owner.by_network();
         let (writers, limit, free_bytes) =
             match quotas.limits.load().limit(QuotaKind::Produce, &principal.name, client_id) {
                 Some((limit, sharers)) => (Writers::OfQuota(sharers), limit.max(RATE_MIN), request_bytes),
@@ -112,7 +116,7 @@ impl WriteCharge {
         Self::new(quotas, &Arc::new(principal), "", owner, 0)
     }
 
-    /// Whose rates its writes count against, each with its limit.
+    /// Whose rates its writes count against, each with its limit. Its own comes first.
     fn rates(&self) -> impl Iterator<Item = (Writers, f64)> {
         let user = if let Writers::Client(client) = &self.writers { client.everywhere() } else { None };
         let of_user = user.map(|user| (Writers::Client(user), RATE_OF_USER_WITHOUT_QUOTA));
@@ -181,11 +185,16 @@ impl WriteCharge {
     fn debt_ms(&self, debt_max: f64) -> i32 {
         let (now_ms, windows) = (self.quotas.now_ms(), self.quotas.windows.client);
         let mut written = self.quotas.written.lock();
-        let debts_ms = self.rates().filter_map(|(writers, limit)| {
-            let rate = written.get_mut(&writers, &self.principal.name)?;
-            Some(rate.overdrawn_ms(limit, now_ms, windows, debt_max))
-        });
-        debts_ms.max().unwrap_or(0)
+        let mut debt_ms = 0;
+        for (writers, limit) in self.rates() {
+            // A client that writes only its free bytes does not pay for its user's other machines.
+            let Some(rate) = written.get_mut(&writers, &self.principal.name) else { break };
+            debt_ms = debt_ms.max(rate.overdrawn_ms(limit, now_ms, windows, debt_max));
+            if now_ms.saturating_sub(rate.last_ms()) >= SHARES_DEBT_MS {
+                break;
+            }
+        }
+        debt_ms
     }
 }
 
@@ -301,5 +310,6 @@ mod tests {
             at("ANONYMOUS", host).count(10_000_000);
         }
         assert_eq!(["eve", "ANONYMOUS", "bob"].map(|user| at(user, 0).is_overdrawn()), [true, false, false]);
+        assert_eq!(at("eve", 250).pause_ms(), 0, "this machine has added nothing");
     }
 }

@@ -5,6 +5,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use ottla_security::asker::Asker;
@@ -20,8 +21,10 @@ const TURN_MARKERS_MAX: usize = 1_024;
 const TURN_TIME: Duration = Duration::from_millis(200);
 /// A transaction with so many partitions is large.
 const LARGE_PARTITIONS: usize = 128;
-/// A user's addresses share so many lanes of each kind. Each lane takes a connection and has its own markers in progress.
-const LANES_OF_USER: u8 = 8;
+/// Busy lanes of a user's single addresses for one leader. Each takes a connection and has its own markers in progress.
+const OWN_LANES_OF_USER_MAX: usize = 128;
+/// The user's further addresses share so many lanes of each kind.
+const SHARED_LANES_OF_USER: u8 = 8;
 /// A lane ends when it has had no markers for so long.
 const IDLE_TIME_MAX: Duration = Duration::from_secs(60);
 
@@ -39,7 +42,7 @@ impl Size {
 /// The markers that share requests, and so wait for each other.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Lane {
-    /// A user and the number of its lane, or a client that has not signed in. Not known after a load.
+    /// A client, or a user and the number of a lane that its addresses share. Not known after a load.
     owner: Option<(Asker, u8)>,
     /// The leader of the partitions.
     pub(super) broker: i32,
@@ -47,17 +50,51 @@ pub(super) struct Lane {
 }
 
 impl Lane {
-    pub(super) fn new(owner: Option<&Asker>, broker: i32, size: Size) -> Self {
-        let owner = owner.map(|client| {
-            let sum = |octets: &[u8]| octets.iter().fold(0, |sum: u8, octet| sum.wrapping_add(*octet));
-            let number = match client.address() {
-                Some(IpAddr::V4(address)) => sum(&address.octets()),
-                Some(IpAddr::V6(address)) => sum(&address.octets()),
-                None => 0,
-            };
-            (client.everywhere().unwrap_or_else(|| client.clone()), number % LANES_OF_USER)
-        });
-        Self { owner, broker, is_large: size.0 >= LARGE_PARTITIONS.ilog2() }
+    /// One of the few lanes that the addresses of a user share.
+    fn shared(self, user: Asker, address: Option<IpAddr>) -> Self {
+        let sum = |octets: &[u8]| octets.iter().fold(0, |sum: u8, octet| sum.wrapping_add(*octet));
+        let number = match address {
+            Some(IpAddr::V4(address)) => sum(&address.octets()),
+            Some(IpAddr::V6(address)) => sum(&address.octets()),
+            None => 0,
+        };
+        Self { owner: Some((user, number % SHARED_LANES_OF_USER)), ..self }
+    }
+}
+
+/// A lane is busy as long as one of its jobs has this.
+pub(super) type Busy = Arc<()>;
+
+/// Gives each client its own lanes, so that a stuck partition delays only those who write to it. If a user has many busy lanes, its
+/// further addresses share a few.
+#[derive(Default)]
+pub(super) struct LaneChooser {
+    /// The lanes of single addresses, by user and leader.
+    own: HashMap<(Asker, i32), HashMap<Lane, Weak<()>>>,
+}
+
+impl LaneChooser {
+    pub(super) fn choose(&mut self, owner: Option<&Asker>, broker: i32, size: Size) -> (Lane, Option<Busy>) {
+        let is_large = size.0 >= LARGE_PARTITIONS.ilog2();
+        let lane = Lane { owner: owner.map(|client| (client.clone(), 0)), broker, is_large };
+        let Some(user) = owner.and_then(Asker::everywhere) else { return (lane, None) };
+        let key = (user, broker);
+        if self.own.len() == self.own.capacity() && !self.own.contains_key(&key) {
+            self.own.retain(|_, lanes| lanes.values().any(|busy| busy.strong_count() > 0));
+        }
+        let lanes = self.own.entry(key.clone()).or_default();
+        if let Some(busy) = lanes.get(&lane).and_then(Weak::upgrade) {
+            return (lane, Some(busy));
+        }
+        if lanes.len() >= OWN_LANES_OF_USER_MAX {
+            lanes.retain(|_, busy| busy.strong_count() > 0);
+        }
+        if lanes.len() >= OWN_LANES_OF_USER_MAX {
+            return (lane.shared(key.0, owner.and_then(Asker::address)), None);
+        }
+        let busy = Busy::default();
+        lanes.insert(lane.clone(), Arc::downgrade(&busy));
+        (lane, Some(busy))
     }
 }
 
@@ -160,6 +197,8 @@ impl<T> Queue<T> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::HashSet;
+
     use super::*;
 
     /// The sizes of a busy lane's first turns.
@@ -210,17 +249,25 @@ mod tests {
         assert!(order.len() == 1_000 && jobs.by_size.is_empty());
     }
 
-    #[test]
-    fn users_at_one_address_have_their_own_lanes() {
-        let lane =
-            |user: &str| Lane::new(Some(&Asker::from_broker(&format!("{user}@10.0.0.1"))), 1, Size::of(3));
-        assert_ne!(lane("eve"), lane("bob"));
+    fn choose(chooser: &mut LaneChooser, user: &str, host: u8) -> (Lane, Option<Busy>) {
+        chooser.choose(Some(&Asker::from_broker(&format!("{user}@10.0.0.{host}"))), 1, Size::of(3))
     }
 
     #[test]
-    fn a_user_with_many_addresses_has_only_a_few_lanes() {
-        let lane = |host| Lane::new(Some(&Asker::from_broker(&format!("eve@10.0.0.{host}"))), 1, Size::of(3));
-        let lanes: std::collections::HashSet<_> = (0..250).map(lane).collect();
-        assert_eq!(lanes.len(), usize::from(LANES_OF_USER));
+    fn users_at_one_address_have_their_own_lanes() {
+        let mut chooser = LaneChooser::default();
+        assert_ne!(choose(&mut chooser, "eve", 1).0, choose(&mut chooser, "bob", 1).0);
+    }
+
+    #[test]
+    fn the_addresses_of_a_user_share_lanes_only_while_many_are_busy() {
+        let mut chooser = LaneChooser::default();
+        let busy: Vec<_> = (0..250).map(|host| choose(&mut chooser, "eve", host)).collect();
+        let lanes: HashSet<_> = busy.iter().map(|(lane, _)| lane).collect();
+        assert_eq!(lanes.len(), OWN_LANES_OF_USER_MAX + usize::from(SHARED_LANES_OF_USER));
+        assert_eq!(choose(&mut chooser, "eve", 0).0, busy[0].0, "a busy client keeps its lane");
+        drop(busy);
+        let lanes: HashSet<_> = (0..250).map(|host| choose(&mut chooser, "eve", host).0).collect();
+        assert_eq!(lanes.len(), 250);
     }
 }

@@ -30,7 +30,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::lanes::{Lane, MARKERS_PER_JOB, Queue, Size, Window};
+use super::lanes::{Busy, Lane, LaneChooser, MARKERS_PER_JOB, Queue, Size, Window};
 use crate::caller::Caller;
 use crate::groups::GroupService;
 use crate::peers::Peers;
@@ -59,6 +59,7 @@ struct Job {
     marker: EndMarker,
     transaction_version: i8,
     partitions: Vec<TopicPartition>,
+    _busy: Option<Busy>,
 }
 
 impl Job {
@@ -153,7 +154,7 @@ impl Delivery {
         self: Arc<Self>,
         mut jobs: mpsc::UnboundedReceiver<(Arc<Shard<TransactionCoordinator>>, Caller, SendMarkers)>,
     ) {
-        let mut lanes = Lanes::new();
+        let (mut lanes, mut chooser) = (Lanes::new(), LaneChooser::default());
         while let Some((shard, owner, markers)) = jobs.recv().await {
             let size = Size::of(markers.partitions.len());
             let image = self.replicas.image();
@@ -178,7 +179,7 @@ impl Delivery {
                 shard.markers_answered(markers.token, &outcomes);
             }
             for (broker, partitions) in by_broker {
-                let lane = Lane::new(owner.owner(), broker, size);
+                let (lane, busy) = chooser.choose(owner.owner(), broker, size);
                 for part in partitions.chunks(MARKERS_PER_JOB) {
                     let job = Job {
                         shard: Arc::clone(&shard),
@@ -187,6 +188,7 @@ impl Delivery {
                         marker,
                         transaction_version: i8::try_from(markers.transaction_version.0).unwrap_or(0),
                         partitions: part.to_vec(),
+                        _busy: busy.clone(),
                     };
                     self.hand_over(&mut lanes, &lane, (size, job));
                 }
@@ -286,13 +288,15 @@ impl Delivery {
     /// `None`: the request failed, or the broker died while its answer was awaited.
     async fn ask(&self, broker: i32, jobs: &[Job]) -> Option<WriteTxnMarkersResponse> {
         let request = WriteTxnMarkersRequest { markers: jobs.iter().map(marker_of).collect() };
+        // All jobs of a lane have the same user.
+        let owner = jobs.first().and_then(|job| job.owner.owner());
         let died = async {
             while self.is_alive(broker) {
                 tokio::time::sleep(ALIVE_CHECK).await;
             }
         };
         tokio::select! {
-            answer = self.leaders.ask(&self.replicas, broker, &request) => answer.ok(),
+            answer = self.leaders.ask_for(owner, &self.replicas, broker, &request) => answer.ok(),
             () = died => None,
         }
     }

@@ -121,6 +121,7 @@ fn append(
     Allowance { throttle_time_ms, is_overdrawn }: Allowance,
 ) -> (Answer, usize) {
     let mut append = Append::new(context, &call, access, &request, verified, is_overdrawn);
+    let acks = request.acks;
     let topics = request.topic_data.into_iter().enumerate();
     let responses = topics.map(|(position, topic)| append.topic(&call, position, topic)).collect();
     let mut response = ProduceResponse { responses, throttle_time_ms, ..Default::default() };
@@ -130,7 +131,7 @@ fn append(
     }
     let context = Arc::clone(context);
     let answer = Answer::Exclusive(Box::pin(async move {
-        turns::append_deferred(&context, &call, &mut append, &mut response).await;
+        turns::append_deferred(&context, &call, acks, &mut append, &mut response).await;
         append.answer(call, response).response().await
     }));
     (answer, error_text_bytes)

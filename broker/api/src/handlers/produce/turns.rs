@@ -25,11 +25,12 @@ const TOO_MUCH_WAITS: &str = "too many large batches from this client are waitin
 pub(super) async fn append_deferred(
     context: &BrokerContext,
     call: &Call,
+    acks: i16,
     append: &mut Append,
     response: &mut ProduceResponse,
 ) {
     let asker = Asker::from(call);
-    let Some(_waits) = context.large_batches.wait_with(&asker, call.request_bytes) else {
+    let Some(_waits) = wait_with(&context.large_batches, &asker, call.request_bytes, acks) else {
         for batch in append.take_deferred() {
             batch.place.put(response, append.refuse_for_now(&batch, TOO_MUCH_WAITS));
         }
@@ -45,6 +46,18 @@ pub(super) async fn append_deferred(
     }
     let wait_ms = context.quotas.count_time(&call.principal, call.client_name(), took);
     response.throttle_time_ms = response.throttle_time_ms.max(wait_ms);
+}
+
+/// Counts the bytes of a request that waits. `None`: its batches are refused.
+///
+/// With `acks=0`, that loses the records, so a client is not refused because of its user's other machines. Large requests still stop
+/// arriving when the node's memory is full.
+fn wait_with(turns: &Turns, asker: &Asker, bytes: usize, acks: i16) -> Option<Taken> {
+    if acks == 0 {
+        turns.count_for_client(asker, bytes).map(Taken::from)
+    } else {
+        turns.wait_with(asker, bytes)
+    }
 }
 
 /// Does `work` with each batch that is deferred now. Returns how long it has computed.
@@ -134,5 +147,15 @@ mod tests {
         let mut waiting = pin!(queue.next_turn(Some(&charge)));
         assert!(waiting.as_mut().now_or_never().is_none());
         assert!(another_has_a_turn());
+    }
+
+    #[test]
+    fn records_without_acks_are_not_lost_because_of_other_machines() {
+        let (turns, eve) = (Turns::default(), Principal::user("eve"));
+        let wait = |host, acks| wait_with(&turns, &Asker::new(&eve, [10, 0, 0, host].into()), 30 << 20, acks);
+        let waiting: Vec<_> = (1..250).filter_map(|host| wait(host, 1)).collect();
+        assert!(!waiting.is_empty() && wait(0, 1).is_none());
+        let without_acks = wait(0, 0);
+        assert!(without_acks.is_some() && wait(0, 0).is_none(), "the client's own limit holds");
     }
 }
