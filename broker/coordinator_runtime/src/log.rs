@@ -74,7 +74,7 @@ pub fn found(key: &Bytes, applied: Result<Applied, impl std::fmt::Display>) -> R
 /// Reads a partition from its first record to its last, in order; blocking reads of files.
 fn load(partition: &Partition, machine: &mut impl Machine) -> Result<Loaded, ErrorCode> {
     let mut loaded = Loaded::default();
-    while let Some(slice) = partition.read_own(loaded.next_offset, LOAD_BYTES, true)? {
+    while let Some(slice) = partition.reader().read_own(loaded.next_offset, LOAD_BYTES, true)? {
         let bytes = slice.to_bytes().map_err(|error| {
             tracing::error!(topic = %partition.topic(), partition = partition.index(), %error, "cannot read the coordinator's partition");
             ErrorCode::KafkaStorageError
@@ -181,7 +181,7 @@ async fn committed_to(
     };
     while !is_resigned() {
         let waiter = Waiter::new(1);
-        match partition.await_ack(&loaded, &waiter) {
+        match partition.as_leader().await_ack(&loaded, &waiter) {
             AckState::Done | AckState::Failed(ErrorCode::NotEnoughReplicasAfterAppend) => return true,
             AckState::Pending => waiter.wait().await,
             AckState::Failed(_) => tokio::time::sleep(LOAD_RETRY_PAUSE).await,
@@ -193,7 +193,7 @@ async fn committed_to(
 /// Where an append of a leadership stands. A lease that is long over does not end that: as long as nobody else leads, what
 /// is in the log may be committed yet, and a machine that did not count it would not be what the log says.
 pub fn fate(partition: &Partition, appended: &AppendedRecords) -> AckState {
-    let standing = partition.ack_result(appended);
+    let standing = partition.as_leader().ack_result(appended);
     if standing != AckState::Failed(ErrorCode::NotLeaderOrFollower) {
         return standing;
     }

@@ -360,6 +360,7 @@ impl<C: Coordinator> Shard<C> {
             encode(&records, transaction.map(|t| (t.producer_id, t.producer_epoch))).and_then(|batch| {
                 bytes = batch.len();
                 self.partition
+                    .as_leader()
                     .append_as_coordinator(batch, -1, self.leader_epoch, Clock::wall_ms())
                     .map_err(|refusal| append_refusal(refusal.code))
             });
@@ -503,7 +504,7 @@ impl<C: Coordinator> Shard<C> {
             Arc::clone(waiter)
         } else {
             let waiter = Waiter::new(1);
-            if self.partition.await_ack(&front, &waiter) != AckState::Pending {
+            if self.partition.as_leader().await_ack(&front, &waiter) != AckState::Pending {
                 waiter.complete_one();
             }
             state.awaited = Some((offset, Arc::clone(&waiter)));

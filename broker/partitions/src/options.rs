@@ -6,8 +6,7 @@ use std::sync::Arc;
 use ottla_security::PeerSecurity;
 use ottla_tier_store::TierStore;
 
-use super::cleaner::CleanerOptions;
-use super::loading::Recovery;
+use crate::recovery::Recovery;
 
 /// Settings of replicas and of replication. Names in Kafka's words where Kafka has the setting.
 #[derive(Debug, Clone)]
@@ -81,6 +80,33 @@ impl ReplicaOptions {
             cleaner: CleanerOptions::default(),
             recovery: Arc::default(),
             tier: None,
+        }
+    }
+}
+
+/// Settings of the compaction.
+#[derive(Debug, Clone, PartialEq)]
+pub struct CleanerOptions {
+    /// `log.cleaner.enable`.
+    pub enable: bool,
+    /// `log.cleaner.threads`.
+    pub threads: usize,
+    /// `log.cleaner.backoff.ms`: the pause when nothing is to be done.
+    pub backoff_ms: u64,
+    /// `log.cleaner.dedupe.buffer.size`: of all threads together.
+    pub dedupe_buffer_bytes: usize,
+    /// `log.cleaner.io.max.bytes.per.second`: of all threads together, read and written.
+    pub io_bytes_per_second_max: f64,
+}
+
+impl Default for CleanerOptions {
+    fn default() -> Self {
+        Self {
+            enable: true,
+            threads: 1,
+            backoff_ms: 15_000,
+            dedupe_buffer_bytes: 128 << 20,
+            io_bytes_per_second_max: f64::MAX,
         }
     }
 }

@@ -5,21 +5,22 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_coordinator::transaction::verification::VerificationGuard;
 use ottla_log::LogConfig;
 use ottla_metadata::config::{self, SchemaValidation, TierLimits, TopicConfig};
 use ottla_metadata::image::MetadataImage;
 use ottla_replica::MachineOptions;
 use ottla_tier::{Limits, TierRules};
 use ottla_wire::compression::Codec;
+use ottla_wire::error_code::ErrorCode;
 use ottla_wire::records::inspect::Inspector;
 use ottla_wire::records::validate::{
     ProduceRules, Refusal, RefusalReason, TargetCompression, ValidatedBatch, validate_inspected,
 };
 use ottla_wire::records::{BatchHeader, TimestampType};
 
-use super::appends::{ClientRequest, ProduceRefusal};
-use super::options::ReplicaOptions;
-use super::throttles::ThrottledReplicas;
+use crate::options::ReplicaOptions;
+use crate::throttles::ThrottledReplicas;
 
 const PRODUCER_ID_EXPIRATION: &str = "producer.id.expiration.ms";
 const NEW_REPLICAS_SKIP_STORE: &str = "follower.fetch.last.tiered.offset.enable";
@@ -366,6 +367,40 @@ fn refusal(refusal: Refusal) -> ProduceRefusal {
         None => refusal.message,
     };
     ProduceRefusal { message, record_errors: refusal.record_errors, ..ProduceRefusal::from(code) }
+}
+
+/// A client's request, as far as its appends depend on it.
+#[derive(Debug, Clone, Copy)]
+pub struct ClientRequest {
+    /// 0, 1 or -1.
+    pub acks: i16,
+    /// Version of Produce: old versions do not allow every codec.
+    pub version: i16,
+    /// The check that the transaction coordinator has confirmed; the first records of a transaction need it.
+    pub verified: Option<VerificationGuard>,
+    /// Wall clock.
+    pub now_ms: i64,
+    /// It has waited for a turn, and holds up no other request.
+    pub has_turn: bool,
+}
+
+/// Why an append was refused.
+#[derive(Debug)]
+pub struct ProduceRefusal {
+    /// For the client.
+    pub code: ErrorCode,
+    /// Message for the client; empty if the code says everything.
+    pub message: String,
+    /// Invalid records: index in the batch, and what is wrong.
+    pub record_errors: Vec<(i32, String)>,
+    /// With `NOT_LEADER_OR_FOLLOWER`: the leader and its epoch, or -1 if unknown.
+    pub current_leader: Option<(i32, i32)>,
+}
+
+impl From<ErrorCode> for ProduceRefusal {
+    fn from(code: ErrorCode) -> Self {
+        Self { code, message: String::new(), record_errors: Vec::new(), current_leader: None }
+    }
 }
 
 #[cfg(test)]

@@ -21,11 +21,11 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::manager::ReplicaManager;
-use super::partition::Partition;
-use super::read::{FetchPartition, FetchResult, FetchingReplica, Isolation};
-use super::shared::PartitionId;
-use super::waiter::{FetchInterest, InterestKind};
+use crate::manager::ReplicaManager;
+use crate::partition::Partition;
+use crate::partition::read::{FetchPartition, FetchResult, FetchingReplica, Isolation};
+use crate::shared::PartitionId;
+use crate::waiter::{FetchInterest, InterestKind};
 
 /// Session ids are drawn this often before a request goes without a session.
 const ID_ATTEMPTS_MAX: usize = 8;
@@ -440,7 +440,12 @@ fn look_at(
     };
     let room = request.bytes_max.saturating_sub(bytes_so_far);
     let preferred_read_replica = if request.replica.is_none() && request.allow_follower {
-        manager.preferred_read_replica(&partition, request, asked_request.fetch_offset)
+        manager.preferred_read_replica(
+            &partition,
+            &request.rack,
+            &request.listener,
+            asked_request.fetch_offset,
+        )
     } else {
         -1
     };
@@ -458,6 +463,7 @@ fn look_at(
         at_least_one_batch: bytes_so_far == 0,
     };
     partition
+        .reader()
         .fetch_for(&fetch, Requester { user: &request.owner.name, quota: request.download_quota.as_ref() })
 }
 

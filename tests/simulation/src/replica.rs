@@ -1,7 +1,7 @@
 //! One replica: the real state machine with a simulated log, and the code that the broker has between them.
 //!
-//! That code is short and copied from `broker/partitions/src`, without locks and bytes: `partition.rs` (append, acknowledge),
-//! `read.rs` (a follower's fetch), `follow.rs` (how the follower handles the answer).
+//! That code is short and copied from `broker/partitions/src/partition`, without locks and bytes: `leader.rs` (append, acknowledge),
+//! `read.rs` (a follower's fetch), `follower.rs` (how the follower handles the answer).
 
 use ottla_replica::follower::{EpochEnd, truncation_offset};
 use ottla_replica::{

@@ -47,7 +47,7 @@ pub(super) fn handle(
             waiter.wait_at_most(timeout).await;
         }
         for open in &open {
-            let outcome = open.replica.deleted_up_to(open.target);
+            let outcome = open.replica.as_leader().deleted_up_to(open.target);
             let answer = response
                 .topics
                 .get_mut(open.topic)
@@ -89,7 +89,7 @@ async fn delete(
             Ok(replica) => {
                 // To move the start of a log replaces a file, and a request can name thousands of logs.
                 let _turn = context.small_batches.take(asker).await;
-                aside(|| replica.delete_records(offset, waiter)).map(|offsets| (replica, offsets))
+                aside(|| replica.as_leader().delete_records(offset, waiter)).map(|offsets| (replica, offsets))
             }
             Err(code) => Err(code),
         };

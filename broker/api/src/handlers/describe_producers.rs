@@ -48,7 +48,9 @@ fn describe(known: &Known, partition_index: i32) -> Partition {
         Err(code) => Err(*code),
         Ok((count, here)) if usize::try_from(partition_index).is_ok_and(|index| index < *count) => {
             let replica = here.as_ref().and_then(|topic| topic.partition(partition_index).ok());
-            replica.ok_or(ErrorCode::NotLeaderOrFollower).and_then(|replica| replica.active_producers())
+            replica
+                .ok_or(ErrorCode::NotLeaderOrFollower)
+                .and_then(|replica| replica.transactions().active_producers())
         }
         Ok(_) => Err(ErrorCode::UnknownTopicOrPartition),
     };

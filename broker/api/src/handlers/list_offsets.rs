@@ -216,7 +216,7 @@ fn list(asking: &Asking, repeated: Option<&HashSet<i32>>, topic: &Asked, between
                         } else {
                             OffsetSearch::new(query, isolation, asked.current_leader_epoch)
                         };
-                        partition.search_offset(search, &mut *between)
+                        partition.reader().search_offset(search, &mut *between)
                     })
                     .map_err(|code| told(code, version))
             };

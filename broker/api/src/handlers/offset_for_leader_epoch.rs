@@ -35,7 +35,9 @@ pub(super) fn handle(
                         .map_err(|code| *code)
                         .and_then(|topic| topic.partition(asked.partition));
                     match found.and_then(|partition| {
-                        partition.end_offset_for_leader_epoch(asked.leader_epoch, asked.current_leader_epoch)
+                        partition
+                            .reader()
+                            .end_offset_for_leader_epoch(asked.leader_epoch, asked.current_leader_epoch)
                     }) {
                         Ok(found) => Partition {
                             partition: asked.partition,

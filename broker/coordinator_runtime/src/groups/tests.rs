@@ -7,7 +7,7 @@ use ottla_coordinator::group::{
 };
 use ottla_link::{Clock, Grant};
 use ottla_metadata::image::LogIndex;
-use ottla_partitions::{EndMarker, Standing};
+use ottla_partitions::{EndMarker, TransactionCheck};
 use ottla_proto::metadata::metadata_record::Record;
 use ottla_proto::metadata::{ConfigRecord, MetadataRecord, ResourceType};
 use ottla_test_images::{TOPIC, image};
@@ -216,10 +216,11 @@ async fn a_marker_that_nobody_waits_for_any_more_counts_once_it_is_committed() {
     let node = Node::start().await;
     node.replicas.apply_image(&image(1, 1, 1, (5, 1), &[1]), None);
     let partition = node.replicas.by_name(TOPIC, 0).unwrap();
-    let Ok(Standing::Ask(guard)) = partition.transaction_standing("t", 9, 0, None, Clock::wall_ms()) else {
+    let Ok(TransactionCheck::Ask(guard)) = partition.transactions().check("t", 9, 0, None, Clock::wall_ms())
+    else {
         panic!("an open transaction")
     };
-    assert!(partition.confirm(9, 0, guard));
+    assert!(partition.transactions().confirm(9, 0, guard));
     let transaction = Some(Transaction { producer_id: 9, producer_epoch: 0 });
     assert_eq!(node.commit_in(7, transaction).await, ErrorCode::None);
     node.replicas.apply_image(&image(1, 1, 1, (5, 2), &[1, 2]), None);
@@ -231,7 +232,7 @@ async fn a_marker_that_nobody_waits_for_any_more_counts_once_it_is_committed() {
         raises_epoch: true,
         decided_ms: 1,
     };
-    let appended = partition.append_marker(marker, Clock::wall_ms()).unwrap();
+    let appended = partition.transactions().append_marker(marker, Clock::wall_ms()).unwrap();
     node.shard.marker_appended(WrittenMarker { appended, producer_id: 9, commit: true });
     assert_eq!(node.commit(8).await, ErrorCode::CoordinatorNotAvailable);
     assert_eq!(node.shard.query(|machine| Ok(committed(machine))), Ok(None));
@@ -240,7 +241,7 @@ async fn a_marker_that_nobody_waits_for_any_more_counts_once_it_is_committed() {
     let pending = |machine: &GroupCoordinator| machine.durable().group("g").unwrap().pending.len();
     assert_eq!(node.shard.query(|machine| Ok(pending(machine))), Ok(0));
     assert_eq!(
-        partition.append_marker(marker, Clock::wall_ms()).unwrap_err().code,
+        partition.transactions().append_marker(marker, Clock::wall_ms()).unwrap_err().code,
         ErrorCode::InvalidProducerEpoch
     );
 }
@@ -272,12 +273,12 @@ async fn a_log_with_a_record_that_cannot_be_understood_is_not_loaded() {
     node.replicas.apply_image(&image(1, 1, 1, (5, 1), &[1]), None);
     assert_eq!(node.commit(7).await, ErrorCode::None);
     let partition = node.replicas.by_name(TOPIC, 0).unwrap();
-    let log = partition.read_own(0, 1 << 20, true).unwrap().unwrap().to_bytes().unwrap();
+    let log = partition.reader().read_own(0, 1 << 20, true).unwrap().unwrap().to_bytes().unwrap();
     let first = ottla_wire::records::Batches::new(log).next().unwrap().unwrap();
     let key = first.records().unwrap().next().unwrap().unwrap().key.unwrap();
     let newer = CoordinatorRecord { key, value: Some(bytes::Bytes::from_static(&[0x7f, 0xff, 1])) };
     let batch = crate::log::encode(&[newer], None).unwrap();
-    partition.append_as_coordinator(batch, -1, 5, Clock::wall_ms()).unwrap();
+    partition.as_leader().append_as_coordinator(batch, -1, 5, Clock::wall_ms()).unwrap();
     let node = node.lead_again(&image(1, 1, 1, (6, 2), &[1]), 6);
     for _ in 0..40 {
         tokio::time::sleep(Duration::from_millis(5)).await;

@@ -63,7 +63,8 @@ impl SchemaService {
         };
         let (mut appended, mut last) = (Some(appended), None);
         for batch in batches(records, self.batch_bytes_max()?)? {
-            match partition.append_as_coordinator(batch, -1, view.leader_epoch, Clock::wall_ms()) {
+            match partition.as_leader().append_as_coordinator(batch, -1, view.leader_epoch, Clock::wall_ms())
+            {
                 Ok(place) => last = Some(place),
                 Err(_) if last.is_some() => return Err(leader_lost()),
                 Err(refusal) => {
@@ -79,7 +80,7 @@ impl SchemaService {
         let Some(last) = last else { return Ok(answer) };
         loop {
             let waiter = Waiter::new(1);
-            match partition.await_ack(&last, &waiter) {
+            match partition.as_leader().await_ack(&last, &waiter) {
                 AckState::Done => return Ok(answer),
                 AckState::Pending => waiter.wait().await,
                 AckState::Failed(_) => return Err(leader_lost()),
@@ -91,17 +92,18 @@ impl SchemaService {
 fn read(partition: &Partition, request: &ReadSchemas) -> Result<SchemaRecords, ErrorCode> {
     // This fails as long as another leader may have committed more.
     let high_watermark =
-        partition.list_offset(OffsetQuery::Latest, Some(Isolation::ReadUncommitted), -1)?.offset;
+        partition.reader().list_offset(OffsetQuery::Latest, Some(Isolation::ReadUncommitted), -1)?.offset;
     // After an unclean election, the log can lack records that a copy has.
     let is_shared = request.last_epoch < 0
         || partition
+            .reader()
             .end_offset_for_leader_epoch(request.last_epoch, -1)?
             .is_some_and(|end| end.epoch == request.last_epoch && end.end_offset >= request.offset);
     if !is_shared || request.offset > high_watermark {
         return Err(ErrorCode::OffsetOutOfRange);
     }
     let mut answer = SchemaRecords { high_watermark, ..SchemaRecords::default() };
-    if let Some(slice) = partition.read_own(request.offset, READ_BYTES, false)? {
+    if let Some(slice) = partition.reader().read_own(request.offset, READ_BYTES, false)? {
         answer.records = aside(|| slice.to_bytes()).map_err(|_| ErrorCode::KafkaStorageError)?;
     }
     Ok(answer)

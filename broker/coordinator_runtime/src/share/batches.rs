@@ -1,7 +1,7 @@
 //! Reads batches from a partition's log, and finds out which of them have records for a share group.
 
 use ottla_coordinator::share_partition::FetchedBatch;
-use ottla_partitions::read::FetchPartition;
+use ottla_partitions::FetchPartition;
 use ottla_partitions::{FetchResult, Isolation, Partition, ReadSlice};
 use ottla_wire::records::{Batch, BatchHeader, Batches, ControlRecord, EndTransaction, HEADER_BYTES};
 
@@ -9,7 +9,7 @@ use ottla_wire::records::{Batch, BatchHeader, Batches, ControlRecord, EndTransac
 pub(super) const READ_BYTES_MAX: usize = 1024 * 1024;
 
 pub(super) fn read(replica: &Partition, offset: i64, isolation: Isolation, bytes_max: usize) -> FetchResult {
-    replica.fetch(&FetchPartition {
+    replica.reader().fetch(&FetchPartition {
         offset,
         bytes_max: bytes_max.min(READ_BYTES_MAX),
         current_leader_epoch: -1,

@@ -91,7 +91,8 @@ impl Loader {
         settings: GroupSettings,
     ) -> Result<i64, ErrorCode> {
         let isolation = Some(Isolation::ReadUncommitted);
-        let latest = || replica.list_offset(OffsetQuery::Latest, isolation, -1).map(|found| found.offset);
+        let latest =
+            || replica.reader().list_offset(OffsetQuery::Latest, isolation, -1).map(|found| found.offset);
         let since_ms = match settings.reset {
             OffsetReset::Latest => return latest(),
             OffsetReset::Earliest => return Ok(replica.view().log_start_offset.max(0)),
@@ -102,7 +103,7 @@ impl Loader {
             // Only for one step, because a search can go over gigabytes.
             let _turn = self.search_turn.lock().await;
             let replica = Arc::clone(replica);
-            let step = tokio::task::spawn_blocking(move || replica.search_step(search)).await;
+            let step = tokio::task::spawn_blocking(move || replica.reader().search_step(search)).await;
             match step.unwrap_or(Err(ErrorCode::UnknownServerError))? {
                 ControlFlow::Break(found) if found.offset >= 0 => return Ok(found.offset),
                 ControlFlow::Break(_) => return latest(),

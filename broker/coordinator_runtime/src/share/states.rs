@@ -246,7 +246,7 @@ impl Beside<StateCoordinator> for OwnLog {
         let view = self.partition.view();
         let before = before.min(view.high_watermark);
         if before > view.log_start_offset
-            && let Err(error) = self.partition.delete_records(before, &Waiter::new(1))
+            && let Err(error) = self.partition.as_leader().delete_records(before, &Waiter::new(1))
         {
             tracing::debug!(partition = self.partition.index(), %error, "cannot delete old share states; trying again later");
         }

@@ -380,19 +380,20 @@ impl WrittenMarkers {
                 .and_then(|topic| topic.partition(partition.partition));
             let error = match replica {
                 Ok(replica) => {
-                    let has_records = replica.has_open_transaction(marker.producer_id);
-                    let (then, appended) = match replica.append_marker(marker, Clock::wall_ms()) {
-                        Ok(appended) => {
-                            without_records += usize::from(!has_records);
-                            if partition.topic == CONSUMER_OFFSETS {
-                                let EndMarker { producer_id, commit, .. } = marker;
-                                let written = WrittenMarker { appended, producer_id, commit };
-                                groups.marker_appended(partition.partition, written);
+                    let has_records = replica.transactions().has_open_transaction(marker.producer_id);
+                    let (then, appended) =
+                        match replica.transactions().append_marker(marker, Clock::wall_ms()) {
+                            Ok(appended) => {
+                                without_records += usize::from(!has_records);
+                                if partition.topic == CONSUMER_OFFSETS {
+                                    let EndMarker { producer_id, commit, .. } = marker;
+                                    let written = WrittenMarker { appended, producer_id, commit };
+                                    groups.marker_appended(partition.partition, written);
+                                }
+                                (ErrorCode::None, Some(appended))
                             }
-                            (ErrorCode::None, Some(appended))
-                        }
-                        Err(refused) => (refused.code, refused.known),
-                    };
+                            Err(refused) => (refused.code, refused.known),
+                        };
                     open.extend(appended.map(|appended| Open { index, replica, appended, then }));
                     then
                 }
@@ -416,13 +417,13 @@ impl WrittenMarkers {
         timeout: Duration,
     ) -> Vec<(TopicPartition, ErrorCode)> {
         for open in &self.open {
-            if open.replica.await_ack(&open.appended, &self.waiter) != AckState::Pending {
+            if open.replica.as_leader().await_ack(&open.appended, &self.waiter) != AckState::Pending {
                 self.waiter.complete_one();
             }
         }
         self.waiter.wait_at_most(timeout).await;
         for open in &self.open {
-            let standing = open.replica.ack_result(&open.appended);
+            let standing = open.replica.as_leader().ack_result(&open.appended);
             let error = match standing {
                 AckState::Done => open.then,
                 AckState::Pending => ErrorCode::RequestTimedOut,

@@ -8,7 +8,7 @@ use ottla_coordinator::group::{CoordinatorRecord, Now, TopicPartition};
 use ottla_coordinator::transaction::{AddPartitions, EndTxn, InitProducerId};
 use ottla_link::Clock;
 use ottla_metadata::image::LogIndex;
-use ottla_partitions::Standing;
+use ottla_partitions::TransactionCheck;
 use ottla_proto::metadata::MetadataRecord;
 use ottla_proto::metadata::metadata_record::Record;
 use ottla_test_images::{TOPIC, image, partition_record};
@@ -133,12 +133,12 @@ impl Node {
 
     fn produce(&self, producer_id: i64, partition: i32) {
         let (partition, now_ms) = (self.replicas.by_name(TOPIC, partition).unwrap(), Clock::wall_ms());
-        let standing = partition.transaction_standing(&producer_id.to_string(), producer_id, 0, None, now_ms);
-        let Ok(Standing::Ask(guard)) = standing else { panic!("{standing:?}") };
-        assert!(partition.confirm(producer_id, 0, guard));
+        let standing = partition.transactions().check(&producer_id.to_string(), producer_id, 0, None, now_ms);
+        let Ok(TransactionCheck::Ask(guard)) = standing else { panic!("{standing:?}") };
+        assert!(partition.transactions().confirm(producer_id, 0, guard));
         let record = CoordinatorRecord { key: "key".into(), value: None };
         let batch = encode(&[record], Some((producer_id, 0))).unwrap();
-        partition.append_as_coordinator(batch, -1, 5, now_ms).unwrap();
+        partition.as_leader().append_as_coordinator(batch, -1, 5, now_ms).unwrap();
     }
 }
 
@@ -178,7 +178,8 @@ async fn long_lists_of_partitions_that_brokers_add_count_for_the_owner() {
 async fn a_stuck_partition_holds_up_neither_other_clients_nor_the_other_transactions_of_its_own() {
     let (node, (eve, _), (bob, _)) =
         (Node::start().await, user("eve", USER_BYTES_MAX), user("bob", USER_BYTES_MAX));
-    let in_progress = || node.replicas.by_name(TOPIC, STUCK).unwrap().active_producers().unwrap().len();
+    let in_progress =
+        || node.replicas.by_name(TOPIC, STUCK).unwrap().transactions().active_producers().unwrap().len();
     node.abort_in(&eve, 7, STUCK).await;
     eventually(|| in_progress() == 1).await;
     node.abort_in(&bob, 9, 2).await;

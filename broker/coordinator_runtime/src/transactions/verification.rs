@@ -9,7 +9,7 @@ use ottla_coordinator::group::TopicPartition;
 use ottla_coordinator::transaction::{AddPartitions, TransactionVersion};
 use ottla_link::Clock;
 use ottla_metadata::internal_topics::TRANSACTION_STATE;
-use ottla_partitions::{Partition, Standing};
+use ottla_partitions::{Partition, TransactionCheck};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::AddPartitionsToTxnRequest;
 use ottla_wire::messages::add_partitions_to_txn_request::{Topic, Transaction};
@@ -113,17 +113,17 @@ impl TransactionService {
         let deadline = Instant::now() + ANSWER_TIMEOUT;
         loop {
             let (id, now_ms) = (&question.transactional_id, Clock::wall_ms());
-            let standing = partition.transaction_standing(id, producer_id, producer_epoch, None, now_ms);
-            let guard = match standing.map_err(|refusal| refusal.code)? {
-                Standing::Open => return Ok(()),
-                Standing::Ask(guard) => guard,
+            let check = partition.transactions().check(id, producer_id, producer_epoch, None, now_ms);
+            let guard = match check.map_err(|refusal| refusal.code)? {
+                TransactionCheck::Open => return Ok(()),
+                TransactionCheck::Ask(guard) => guard,
             };
             let codes = self.ask(question).await?;
             if let Some(error) = codes.into_iter().find(|code| *code != ErrorCode::None) {
                 return Err(error);
             }
-            partition.note_holder(producer_id, id, now_ms);
-            if partition.confirm(producer_id, producer_epoch, guard) {
+            partition.transactions().note_holder(producer_id, id, now_ms);
+            if partition.transactions().confirm(producer_id, producer_epoch, guard) {
                 return Ok(());
             }
             if Instant::now() >= deadline {

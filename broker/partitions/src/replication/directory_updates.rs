@@ -10,42 +10,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_link::{ControllerClient, DirectoryStates};
-use ottla_metadata::image::{INTERRUPTED_DIRECTORY, LOST_DIRECTORY};
 use ottla_proto::controller as proto;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use uuid::Uuid;
 
-use crate::ReplicaManager;
+use crate::manager::ReplicaManager;
+use crate::partition::Absence;
 
 /// How often directories are looked at.
 const CHECK_PAUSE: Duration = Duration::from_millis(500);
 /// Replicas whose place is told in one command.
 const ASSIGNMENTS_MAX: usize = 2_000;
-
-/// Why another replica is to lead, although the directory of this one works. The worse reason is the greater.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Absence {
-    /// Its log will probably be open again in a moment, or it is open and the replica needs a new leader epoch. Only a replica that has
-    /// all records takes over.
-    Interrupted,
-    /// Its log does not come back soon, if at all. If the topic allows unclean elections, any replica takes over.
-    Lost,
-}
-
-impl Absence {
-    /// What a replica's directory in the metadata stands for.
-    pub(crate) fn of(directory: Uuid) -> Option<Self> {
-        [Self::Interrupted, Self::Lost].into_iter().find(|absence| absence.directory() == directory)
-    }
-
-    fn directory(self) -> Uuid {
-        match self {
-            Self::Interrupted => INTERRUPTED_DIRECTORY,
-            Self::Lost => LOST_DIRECTORY,
-        }
-    }
-}
 
 /// Watches the directories until `stop`. `failed` is told when none is left.
 pub async fn run(
@@ -156,6 +131,7 @@ mod tests {
 
     use ottla_link::{Clock, Grant};
     use ottla_metadata::decide::{Situation, decide};
+    use ottla_metadata::image::INTERRUPTED_DIRECTORY;
     use ottla_metadata::image::LogIndex;
     use ottla_proto::metadata::metadata_record::Record;
     use ottla_proto::metadata::{BrokerChangeRecord, DirectoryList, MetadataRecord};
@@ -187,7 +163,7 @@ mod tests {
     fn append(partition: &Partition) -> bool {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.add(Clock::wall_ms(), None, Some(b"value"), &[]).unwrap();
-        partition.append_as_leader(builder.finish().unwrap(), 1, Clock::wall_ms()).is_ok()
+        partition.as_leader().append(builder.finish().unwrap(), 1, Clock::wall_ms()).is_ok()
     }
 
     /// Its log breaks, and can be opened again a moment later: before the controller hears of it, or after.
@@ -218,8 +194,8 @@ mod tests {
             hears(&manager, &[MetadataRecord { record: Some(Record::BrokerChange(change)) }]);
             assert!(append(&partition));
             // Twice, and its files are closed.
-            partition.rest_if_idle();
-            partition.rest_if_idle();
+            partition.maintenance().rest_if_idle();
+            partition.maintenance().rest_if_idle();
             let data = dir.path().join(format!("{TOPIC}-0/00000000000000000000.log"));
             std::fs::rename(&data, dir.path().join("aside")).unwrap();
             assert!(!append(&partition));

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use tokio::task::JoinSet;
 
-use crate::follow::FollowError;
 use crate::partition::Partition;
+use crate::partition::follower::FollowError;
 use crate::shared::PartitionId;
 
 /// With more records than this waiting for the disks, the fetcher waits too.
@@ -42,7 +42,11 @@ impl DiskWork {
         self.tasks.spawn(async move {
             let work = log_dir.follower_turns.run(id.topic_id, move || {
                 change(&partition)?;
-                if partition.must_sync() && !partition.sync() { Err(FollowError::NotSynced) } else { Ok(()) }
+                if partition.flusher().must_sync() && !partition.flusher().sync() {
+                    Err(FollowError::NotSynced)
+                } else {
+                    Ok(())
+                }
             });
             (id, work.await.unwrap_or_else(|error| Err(FollowError::Refused(error.to_string()))))
         });

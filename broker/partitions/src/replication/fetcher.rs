@@ -26,9 +26,9 @@ use tokio_util::sync::CancellationToken;
 use super::disk_work::{DiskWork, Done};
 use super::peer::{Peer, PeerError};
 use super::session::{FollowerSession, SessionRequest};
-use crate::follow::{FetchPosition, FollowError};
 use crate::manager::ReplicaManager;
 use crate::partition::Partition;
+use crate::partition::follower::{FetchPosition, FollowError};
 use crate::shared::{PartitionId, WorkQueue};
 use crate::tier;
 
@@ -316,7 +316,7 @@ impl Fetcher {
     /// Fetches a partition from where its log ends, unless it still waits for the disk.
     fn go_on(&mut self, id: PartitionId) {
         let Some(followed) = self.followed.get(&id).filter(|_| !self.disk_work.has(id)) else { return };
-        let position = followed.partition.fetch_position(followed.leader_epoch);
+        let position = followed.partition.as_follower(followed.leader_epoch).fetch_position();
         self.went_on(id, position);
     }
 
@@ -348,7 +348,7 @@ impl Fetcher {
     /// Asks for the records from a position on. With `flush.messages=1`, that tells the leader that all before it is on disk.
     fn want(&mut self, id: PartitionId, position: FetchPosition) {
         let Some(followed) = self.followed.get_mut(&id) else { return };
-        if followed.partition.must_sync() {
+        if followed.partition.flusher().must_sync() {
             return self.on_disk(id, 0, |_| Ok(()));
         }
         // In-sync replicas are not throttled (KIP-73).
@@ -480,7 +480,10 @@ impl Fetcher {
         let mut asking = Vec::new();
         for id in std::mem::take(&mut self.behind_store) {
             let Some(Followed { partition, leader_epoch, .. }) = self.followed.get(&id) else { continue };
-            match partition.tier_question(true).filter(|(_, question)| question.leader_epoch == *leader_epoch)
+            match partition
+                .as_tier_follower()
+                .question(true)
+                .filter(|(_, question)| question.leader_epoch == *leader_epoch)
             {
                 Some((_, question)) => asking.push((Arc::clone(partition), question)),
                 None => self.pause(id),
@@ -490,9 +493,11 @@ impl Fetcher {
         let mut answers = answers.map(Vec::into_iter).map_err(|error| error.to_string());
         for (partition, question) in asking {
             let position = match &mut answers {
-                Ok(answers) => {
-                    aside(|| partition.start_behind_store(&question, answers.next().unwrap_or_default()))
-                }
+                Ok(answers) => aside(|| {
+                    partition
+                        .as_tier_follower()
+                        .start_behind_store(&question, answers.next().unwrap_or_default())
+                }),
                 Err(why) => Err(FollowError::Refused(why.clone())),
             };
             self.went_on(partition.id(), position);
@@ -517,13 +522,15 @@ impl Fetcher {
                     end_offset: answer.diverging_epoch.end_offset,
                 };
                 self.on_disk(id, 0, move |partition| {
-                    partition.truncate_to_leader(epoch, diverging).map(drop)
+                    partition.as_follower(epoch).truncate_to_leader(diverging).map(drop)
                 });
             }
             ErrorCode::None => self.append(id, answer, append_until),
             ErrorCode::OffsetOutOfRange => {
                 let leader_start = answer.log_start_offset.max(0);
-                self.on_disk(id, 0, move |partition| partition.start_over(epoch, leader_start).map(drop));
+                self.on_disk(id, 0, move |partition| {
+                    partition.as_follower(epoch).start_over(leader_start).map(drop)
+                });
             }
             ErrorCode::OffsetMovedToTieredStorage => self.behind_store.push(id),
             error => {
@@ -552,16 +559,16 @@ impl Fetcher {
             followed.throttled_below = Some(high_watermark);
         }
         // This comes first, because it also decides whether the append begins a new segment.
-        let needs_disk = followed.partition.needs_disk_to_follow(&records, log_start_offset);
+        let needs_disk = followed.partition.as_follower(epoch).needs_disk(&records, log_start_offset);
         if needs_disk || (!records.is_empty() && Instant::now() >= append_until) {
             // A copy, because a slice would keep the whole response in memory.
             let records = Bytes::copy_from_slice(&records);
             return self.on_disk(id, records.len(), move |partition| {
-                partition.append_as_follower(epoch, &records, high_watermark, log_start_offset).map(drop)
+                partition.as_follower(epoch).append(&records, high_watermark, log_start_offset).map(drop)
             });
         }
         let position =
-            followed.partition.append_as_follower(epoch, &records, high_watermark, log_start_offset);
+            followed.partition.as_follower(epoch).append(&records, high_watermark, log_start_offset);
         if position.is_ok() {
             followed.pause_ms = PAUSE_MS_MIN;
         }

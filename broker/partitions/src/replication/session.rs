@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use crate::follow::FetchPosition;
+use crate::partition::follower::FetchPosition;
 use crate::shared::PartitionId;
 
 /// What a request has to say.

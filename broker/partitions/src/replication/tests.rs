@@ -208,13 +208,13 @@ async fn an_acks_all_append_is_acknowledged_when_the_follower_has_it() {
     let (one, two, _, stop) = pair(1).await;
     let leader = one.partition(0);
     for round in 0..20 {
-        let appended = leader.append_as_leader(batch("value"), -1, Clock::wall_ms()).unwrap();
+        let appended = leader.as_leader().append(batch("value"), -1, Clock::wall_ms()).unwrap();
         assert_eq!(appended.base_offset, round);
         let waiter = Waiter::new(1);
-        if leader.await_ack(&appended, &waiter) == AckState::Pending {
+        if leader.as_leader().await_ack(&appended, &waiter) == AckState::Pending {
             assert!(waiter.wait_at_most(Duration::from_secs(10)).await, "round {round}");
         }
-        assert_eq!(leader.ack_result(&appended), AckState::Done);
+        assert_eq!(leader.as_leader().ack_result(&appended), AckState::Done);
         assert!(two.partition(0).view().log_end_offset > round);
     }
     // The watermark of the last append reaches the follower with the end of its waiting fetch.
@@ -234,23 +234,27 @@ async fn a_follower_that_waits_for_its_disk_goes_on_with_other_partitions() {
     let (one, two, port, stop) = pair_with(2, follower).await;
     let now_ms = Clock::wall_ms();
     let append =
-        |index, timestamp| one.partition(index).append_as_leader(dated(timestamp), -1, now_ms).unwrap();
+        |index, timestamp| one.partition(index).as_leader().append(dated(timestamp), -1, now_ms).unwrap();
     let log_dir = two.partition(0).log_dir();
     let disk = log_dir.follower_turns.take_all().await;
     let first = append(0, now_ms - 5_000);
-    eventually("the first record", || one.partition(0).ack_result(&first) == AckState::Done).await;
+    eventually("the first record", || one.partition(0).as_leader().ack_result(&first) == AckState::Done)
+        .await;
     let rolling = append(0, now_ms);
     for _ in 0..3 {
         let other = append(1, now_ms);
-        eventually("the other partition", || one.partition(1).ack_result(&other) == AckState::Done).await;
+        eventually("the other partition", || {
+            one.partition(1).as_leader().ack_result(&other) == AckState::Done
+        })
+        .await;
     }
-    assert_eq!(one.partition(0).ack_result(&rolling), AckState::Pending);
+    assert_eq!(one.partition(0).as_leader().ack_result(&rolling), AckState::Pending);
     // The work is of the old epoch and fails. That must not end the replication in the new one.
     let later = image(port, 2, 1, (1, 1), &[1, 2]);
     one.manager.apply_image(&later, None);
     two.manager.apply_image(&later, None);
     let other = append(1, now_ms);
-    eventually("the new epoch", || one.partition(1).ack_result(&other) == AckState::Done).await;
+    eventually("the new epoch", || one.partition(1).as_leader().ack_result(&other) == AckState::Done).await;
     assert_eq!(two.partition(0).view().log_end_offset, 1);
     drop(disk);
     eventually("the new segment", || one.partition(0).high_watermark() == 2).await;
@@ -262,11 +266,11 @@ async fn a_fetcher_that_is_out_of_time_leaves_the_appends_to_other_threads() {
     let (one, two, _, stop) =
         pair_with(1, Broker::with(2, |options| options.fetcher_append_ms_max = 0)).await;
     let disk = two.partition(0).log_dir().follower_turns.take_all().await;
-    let appended = one.partition(0).append_as_leader(batch("value"), -1, Clock::wall_ms()).unwrap();
+    let appended = one.partition(0).as_leader().append(batch("value"), -1, Clock::wall_ms()).unwrap();
     tokio::time::sleep(Duration::from_millis(200)).await;
     assert_eq!(two.partition(0).view().log_end_offset, 0);
     drop(disk);
-    eventually("the append", || one.partition(0).ack_result(&appended) == AckState::Done).await;
+    eventually("the append", || one.partition(0).as_leader().ack_result(&appended) == AckState::Done).await;
     stop.cancel();
 }
 
@@ -277,14 +281,14 @@ async fn a_follower_that_flushes_every_record_reports_only_what_is_on_its_disk()
     let (one, two, _, stop) = pair_with(1, follower).await;
     let log_dir = two.partition(0).log_dir();
     let disk = log_dir.follower_turns.take_all().await;
-    let appended = one.partition(0).append_as_leader(batch("value"), -1, Clock::wall_ms()).unwrap();
+    let appended = one.partition(0).as_leader().append(batch("value"), -1, Clock::wall_ms()).unwrap();
     eventually("the append", || two.partition(0).view().log_end_offset == 1).await;
     tokio::time::sleep(Duration::from_millis(50)).await;
-    assert_eq!(one.partition(0).ack_result(&appended), AckState::Pending);
+    assert_eq!(one.partition(0).as_leader().ack_result(&appended), AckState::Pending);
     assert!(log_dir.sync_queue.take_now().is_empty(), "one sync is enough");
     drop(disk);
-    eventually("the sync", || one.partition(0).ack_result(&appended) == AckState::Done).await;
-    assert!(!two.partition(0).must_sync());
+    eventually("the sync", || one.partition(0).as_leader().ack_result(&appended) == AckState::Done).await;
+    assert!(!two.partition(0).flusher().must_sync());
     stop.cancel();
 }
 
@@ -302,8 +306,8 @@ async fn a_new_follower_of_a_log_that_starts_inside_a_batch_catches_up() {
         builder.add(Clock::wall_ms(), None, Some(b"value"), &[]).unwrap();
     }
     let leader = one.partition(0);
-    leader.append_as_leader(builder.finish().unwrap(), 1, Clock::wall_ms()).unwrap();
-    leader.delete_records(5, &Waiter::new(1)).unwrap();
+    leader.as_leader().append(builder.finish().unwrap(), 1, Clock::wall_ms()).unwrap();
+    leader.as_leader().delete_records(5, &Waiter::new(1)).unwrap();
     assert_eq!(leader.view().log_start_offset, 5);
     let stop = CancellationToken::new();
     tokio::spawn(super::fetcher::run(Arc::clone(&two.manager), stop.clone()));
@@ -322,8 +326,8 @@ async fn a_new_partition_is_fetched_at_once_although_a_fetch_waits() {
     let follower = Broker::with(2, |options| options.replica_fetch_wait_ms_max = 20_000);
     let (one, two, port, stop) = pair_with(1, follower).await;
     let first = one.partition(0);
-    let appended = first.append_as_leader(batch("value"), -1, Clock::wall_ms()).unwrap();
-    eventually("the first ack", || first.ack_result(&appended) == AckState::Done).await;
+    let appended = first.as_leader().append(batch("value"), -1, Clock::wall_ms()).unwrap();
+    eventually("the first ack", || first.as_leader().ack_result(&appended) == AckState::Done).await;
     tokio::time::sleep(Duration::from_millis(50)).await;
     let more = image(port, 5, 1, (0, 0), &[1, 2]);
     one.manager.apply_image(&more, None);
@@ -331,8 +335,8 @@ async fn a_new_partition_is_fetched_at_once_although_a_fetch_waits() {
     two.manager.apply_image(&more, None);
     for index in 1..5 {
         let leader = one.partition(index);
-        let appended = leader.append_as_leader(batch("value"), -1, Clock::wall_ms()).unwrap();
-        eventually("the ack", || leader.ack_result(&appended) == AckState::Done).await;
+        let appended = leader.as_leader().append(batch("value"), -1, Clock::wall_ms()).unwrap();
+        eventually("the ack", || leader.as_leader().ack_result(&appended) == AckState::Done).await;
     }
     assert!(started.elapsed() < Duration::from_secs(10), "took {:?}", started.elapsed());
     stop.cancel();
@@ -343,20 +347,20 @@ async fn a_follower_cuts_what_its_new_leader_does_not_have() {
     let (one, two, port, stop) = pair(1).await;
     let leader = one.partition(0);
     for _ in 0..3 {
-        leader.append_as_leader(batch("common"), 1, Clock::wall_ms()).unwrap();
+        leader.as_leader().append(batch("common"), 1, Clock::wall_ms()).unwrap();
     }
     eventually("replicated", || two.partition(0).view().log_end_offset == 3).await;
     // Broker 2 leads for a while, alone, and appends what nobody else has.
     let alone = image(port, 1, 2, (1, 1), &[2]);
     two.manager.apply_image(&alone, None);
     for _ in 0..4 {
-        two.partition(0).append_as_leader(batch("lost"), 1, Clock::wall_ms()).unwrap();
+        two.partition(0).as_leader().append(batch("lost"), 1, Clock::wall_ms()).unwrap();
     }
     assert_eq!(two.partition(0).view().log_end_offset, 7);
     // Broker 1 never heard of it and leads again in a later epoch: an unclean election.
     let back = image(port, 1, 1, (2, 2), &[1]);
     one.manager.apply_image(&back, None);
-    one.partition(0).append_as_leader(batch("kept"), 1, Clock::wall_ms()).unwrap();
+    one.partition(0).as_leader().append(batch("kept"), 1, Clock::wall_ms()).unwrap();
     two.manager.apply_image(&back, None);
     eventually("cut and continued", || two.partition(0).view().log_end_offset == 4).await;
     let id = PartitionId { topic_id: one.partition(0).topic_id(), index: 0 };
@@ -379,13 +383,16 @@ async fn a_new_leader_commits_when_the_one_before_it_knows() {
     let moved = image(port, 1, 2, (1, 1), &[2]);
     two.manager.apply_image(&moved, None);
     let leader = two.partition(0);
-    let appended = leader.append_as_leader(batch("value"), -1, Clock::wall_ms()).unwrap();
+    let appended = leader.as_leader().append(batch("value"), -1, Clock::wall_ms()).unwrap();
     tokio::time::sleep(Duration::from_millis(100)).await;
-    assert_eq!((leader.ack_result(&appended), one.partition(0).is_leader()), (AckState::Pending, true));
+    assert_eq!(
+        (leader.as_leader().ack_result(&appended), one.partition(0).is_leader()),
+        (AckState::Pending, true)
+    );
     one.manager.apply_image(&moved, None);
     let is_committed = || {
         two.manager.tick();
-        leader.ack_result(&appended) == AckState::Done
+        leader.as_leader().ack_result(&appended) == AckState::Done
     };
     eventually("the commit", is_committed).await;
     stop.cancel();
@@ -439,7 +446,7 @@ async fn a_waiting_consumer_is_woken_when_the_follower_has_the_record() {
         let waiting = tokio::spawn(async move { consumer.sessions.fetch(&consumer.manager, request).await });
         tokio::time::sleep(Duration::from_millis(30)).await;
         let index = i32::from(session.1 == 0);
-        one.partition(index).append_as_leader(batch("value"), 1, Clock::wall_ms()).unwrap();
+        one.partition(index).as_leader().append(batch("value"), 1, Clock::wall_ms()).unwrap();
         let answer = tokio::time::timeout(Duration::from_secs(10), waiting).await.unwrap().unwrap();
         assert_eq!(answer.partitions.len(), 2, "a full answer names all");
         assert!(answer.partitions.iter().any(|(key, result)| key.index == index && result.slice.is_some()));

@@ -50,7 +50,7 @@ pub async fn check(
     let store = partition.shared.options.tier.clone().ok_or(CheckError::NotHere)?;
     let look = async || {
         let partition = Arc::clone(&partition);
-        on_disk(move || partition.seen()).await.flatten().ok_or(CheckError::NotHere)
+        on_disk(move || Seen::of(&partition)).await.flatten().ok_or(CheckError::NotHere)
     };
     // In this order, neither an upload nor a deletion in between looks like a loss.
     let Seen { folder, index, local_start, agreed } = look().await?;
@@ -83,20 +83,20 @@ pub async fn check(
     Ok(CheckReport { checked, ..report })
 }
 
-impl Partition {
+impl Seen {
     /// `None`: it does not lead a tiered partition.
-    fn seen(&self) -> Option<Seen> {
-        let state = &mut *self.lock();
+    fn of(partition: &Partition) -> Option<Self> {
+        let state = &mut *partition.lock();
         let (log, tier, machine) = (state.log.as_deref()?, state.tier.as_deref_mut()?, &state.machine);
         if !machine.is_leader() {
             return None;
         }
-        let is_settled =
-            self.shared.grant.now().has_lease() && machine.low_watermark() == tier.index.log_start_offset();
+        let is_settled = partition.shared.grant.now().has_lease()
+            && machine.low_watermark() == tier.index.log_start_offset();
         let followers = machine.followers().map(|follower| follower.broker);
         let agreed = tier.agreed(machine.leader_epoch(), followers).filter(|_| is_settled);
-        Some(Seen {
-            folder: tier.folder(self),
+        Some(Self {
+            folder: tier.folder(partition.id()),
             index: tier.index.clone(),
             local_start: log.log_start_offset(),
             agreed,

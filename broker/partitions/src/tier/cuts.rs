@@ -71,7 +71,7 @@ fn due_topics(manager: &ReplicaManager, now_ms: i64) -> Vec<Vec<Arc<Partition>>>
             continue;
         };
         let (is_due, partitions) = topics.entry(partition.topic_id()).or_default();
-        *is_due |= partition.calls_for_cut(now_ms, interval_ms);
+        *is_due |= Cut::is_due(&partition, now_ms, interval_ms);
         partitions.push(partition);
     }
     topics.into_values().filter(|(is_due, _)| *is_due).map(|(_, partitions)| partitions).collect()
@@ -85,7 +85,7 @@ async fn cut_topic(
 ) -> Result<(), StoreError> {
     let (mut cuts, mut bytes) = (Vec::<Cut>::new(), 0);
     for partition in partitions {
-        let Some(cut) = on_disk(move || partition.cut(now_ms)).await.flatten() else { continue };
+        let Some(cut) = on_disk(move || Cut::of(&partition, now_ms)).await.flatten() else { continue };
         let own_bytes: usize = cut.sources.iter().map(|source| source.length).sum();
         let is_other = cuts.first().is_some_and(|first| first.topic != cut.topic);
         if bytes + own_bytes > PIECE_BYTES || cuts.len() == SLICES_MAX || is_other {
@@ -118,9 +118,10 @@ async fn upload(manager: &ReplicaManager, store: &TierStore, mut cuts: Vec<Cut>)
     Ok(())
 }
 
-impl Partition {
-    fn calls_for_cut(&self, now_ms: i64, interval_ms: i64) -> bool {
-        let state = &mut *self.lock();
+impl Cut {
+    /// Whether this partition calls for a cut.
+    fn is_due(partition: &Partition, now_ms: i64, interval_ms: i64) -> bool {
+        let state = &mut *partition.lock();
         let (Some(log), Some(tier)) = (state.log.as_deref(), state.tier.as_deref_mut()) else { return false };
         let (listed, stable_offset) =
             (tier.listed(log, now_ms), log.last_stable_offset(state.machine.high_watermark()));
@@ -128,9 +129,9 @@ impl Partition {
     }
 
     /// `None`: it does not lead, or cannot read its log.
-    fn cut(self: Arc<Self>, now_ms: i64) -> Option<Cut> {
-        self.locked(|state, wakes| {
-            if !state.machine.is_leader() || !self.shared.grant.now().has_lease() {
+    fn of(partition: &Arc<Partition>, now_ms: i64) -> Option<Self> {
+        partition.locked(|state, wakes| {
+            if !state.machine.is_leader() || !partition.shared.grant.now().has_lease() {
                 return None;
             }
             let (log, tier) = (state.log.as_deref()?, state.tier.as_deref_mut()?);
@@ -139,7 +140,7 @@ impl Partition {
             let mut from = tier.progress(leader_epoch).slicing.stored_end_offset(listed);
             let (mut sources, mut bytes_left) = (Vec::new(), SLICE_BYTES_MAX);
             while from < stable_offset && sources.len() < SLICES_OF_PARTITION_MAX {
-                match source(&self, log, from..stable_offset, leader_epoch) {
+                match source(partition, log, from..stable_offset, leader_epoch) {
                     Ok(Some(next)) if next.length <= bytes_left => {
                         (from, bytes_left) = (next.end_offset, bytes_left - next.length);
                         sources.push(next);
@@ -147,7 +148,7 @@ impl Partition {
                     Ok(_) => break,
                     Err(error) => {
                         if error.is_storage_fault() {
-                            self.broken(state, &error, wakes);
+                            partition.broken(state, &error, wakes);
                         }
                         return None;
                     }
@@ -157,9 +158,9 @@ impl Partition {
                 // The merge takes it all.
                 sources.clear();
             }
-            Some(Cut {
-                partition: Arc::clone(&self),
-                topic: tier.folder(&self).topic(),
+            Some(Self {
+                partition: Arc::clone(partition),
+                topic: tier.folder(partition.id()).topic(),
                 leader_epoch,
                 at: (now_ms, stable_offset),
                 sliced_end_offset: sources.last().map_or(0, |last| last.end_offset),
@@ -167,9 +168,7 @@ impl Partition {
             })
         })
     }
-}
 
-impl Cut {
     fn finish(&self) {
         let state = &mut *self.partition.lock();
         let (Some(log), Some(tier)) = (state.log.as_deref(), state.tier.as_deref_mut()) else { return };

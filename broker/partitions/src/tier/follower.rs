@@ -19,10 +19,11 @@ use ottla_tier_store::{StoreError, TierStore};
 use ottla_wire::between_brokers::{Body, ReadTierIndexes};
 use uuid::Uuid;
 
+use super::leader::TierLeader;
 use super::{on_disk, rounds};
-use crate::follow::{FetchPosition, FollowError};
 use crate::manager::ReplicaManager;
 use crate::partition::Partition;
+use crate::partition::follower::{FetchPosition, FollowError};
 use crate::replication::peer::{Peer, PeerError};
 use crate::shared::PartitionId;
 
@@ -57,7 +58,7 @@ fn questions_by_leader(manager: &ReplicaManager) -> BTreeMap<i32, Vec<Asking>> {
     for partition in manager.partitions() {
         if !partition.is_leader()
             && partition.rules().tier().is_some()
-            && let Some((leader, question)) = partition.tier_question(false)
+            && let Some((leader, question)) = partition.as_tier_follower().question(false)
         {
             by_leader.entry(leader).or_default().push((partition, question));
         }
@@ -103,7 +104,7 @@ pub(super) async fn adopt(store: &TierStore, asking: Vec<Asking>, answers: Vec<A
         };
         // If this broker has another store than the leader, it must not give up its own copy.
         match store.check(&folder, newest).await {
-            Ok(()) => _ = on_disk(move || partition.adopt_parts(&question, &parts)).await,
+            Ok(()) => _ = on_disk(move || partition.as_tier_follower().adopt_parts(&question, &parts)).await,
             Err(StoreError::Store(_)) => return,
             // Retention may have deleted it a moment ago.
             Err(_) if newest.object.is_below(partition.view().log_start_offset) => {}
@@ -133,7 +134,7 @@ impl ReplicaManager {
                 topic_id: Uuid::from_slice(&question.topic_id).ok()?,
                 index: question.partition,
             };
-            let answer = self.by_id(id)?.tier_answer(question, parts_left)?;
+            let answer = self.by_id(id)?.as_tier_leader().answer(question, parts_left)?;
             parts_left -= answer.parts.len();
             Some(answer)
         };
@@ -142,31 +143,9 @@ impl ReplicaManager {
     }
 }
 
-impl Partition {
-    /// The leader, and what to ask it. `None`: nothing at the moment.
-    pub(crate) fn tier_question(&self, wants_start: bool) -> Option<(i32, Question)> {
-        let state = &mut *self.lock();
-        let (leader, leader_epoch) = (state.machine.leader(), state.machine.leader_epoch());
-        Self::following(state, leader_epoch).ok()?;
-        let tier = state.tier.as_deref_mut()?;
-        tier.listed(state.log.as_deref()?, Clock::steady_wall_ms());
-        let (generation, saved_by) =
-            (tier.rules.generation, (!tier.is_unsaved).then_some(self.shared.options.broker_id));
-        let progress = tier.progress(leader_epoch);
-        let question = Question {
-            topic_id: Bytes::copy_from_slice(self.topic_id().as_bytes()),
-            partition: self.index(),
-            leader_epoch,
-            generation,
-            from_offset: if wants_start { 0 } else { progress.adopted_offset },
-            wants_start,
-            saved_by,
-        };
-        (wants_start || progress.is_reconciled).then_some((leader, question))
-    }
-
-    pub(super) fn tier_answer(&self, question: &Question, parts_max: usize) -> Option<Answer> {
-        self.locked(|state, wakes| {
+impl TierLeader<'_> {
+    pub(super) fn answer(&self, question: &Question, parts_max: usize) -> Option<Answer> {
+        self.partition.locked(|state, wakes| {
             let (log, tier) = (state.log.as_deref_mut()?, state.tier.as_deref_mut()?);
             let leads = state.machine.is_leader() && state.machine.leader_epoch() == question.leader_epoch;
             if !leads
@@ -197,18 +176,55 @@ impl Partition {
                 }
                 Err(error) => {
                     if error.is_storage_fault() {
-                        self.broken(state, &error, wakes);
+                        self.partition.broken(state, &error, wakes);
                     }
                     None
                 }
             }
         })
     }
+}
+
+/// A follower of a tiered partition: it asks its leader for the tier index and takes it over.
+#[derive(Debug)]
+pub(crate) struct TierFollower<'a> {
+    partition: &'a Partition,
+}
+
+impl Partition {
+    /// To keep the tier index in step with the leader's.
+    pub(crate) fn as_tier_follower(&self) -> TierFollower<'_> {
+        TierFollower { partition: self }
+    }
+}
+
+impl TierFollower<'_> {
+    /// The leader, and what to ask it. `None`: nothing at the moment.
+    pub(crate) fn question(&self, wants_start: bool) -> Option<(i32, Question)> {
+        let state = &mut *self.partition.lock();
+        let (leader, leader_epoch) = (state.machine.leader(), state.machine.leader_epoch());
+        state.followed_log(leader_epoch).ok()?;
+        let tier = state.tier.as_deref_mut()?;
+        tier.listed(state.log.as_deref()?, Clock::steady_wall_ms());
+        let (generation, saved_by) =
+            (tier.rules.generation, (!tier.is_unsaved).then_some(self.partition.shared.options.broker_id));
+        let progress = tier.progress(leader_epoch);
+        let question = Question {
+            topic_id: Bytes::copy_from_slice(self.partition.topic_id().as_bytes()),
+            partition: self.partition.index(),
+            leader_epoch,
+            generation,
+            from_offset: if wants_start { 0 } else { progress.adopted_offset },
+            wants_start,
+            saved_by,
+        };
+        (wants_start || progress.is_reconciled).then_some((leader, question))
+    }
 
     /// Lists the leader's parts, as far as this log reaches.
     pub(super) fn adopt_parts(&self, question: &Question, parts: &[Part]) {
-        self.locked(|state, wakes| {
-            if Self::following(state, question.leader_epoch).is_err() {
+        self.partition.locked(|state, wakes| {
+            if state.followed_log(question.leader_epoch).is_err() {
                 return;
             }
             let (Some(log), Some(tier)) = (state.log.as_deref(), state.tier.as_deref_mut()) else { return };
@@ -226,7 +242,7 @@ impl Partition {
             if tier.index != before
                 && let Err(error) = tier.save(log)
             {
-                self.broken(state, &error, wakes);
+                self.partition.broken(state, &error, wakes);
             }
         });
     }
@@ -237,13 +253,14 @@ impl Partition {
         question: &Question,
         answer: Answer,
     ) -> Result<FetchPosition, FollowError> {
-        self.locked(|state, wakes| {
-            Self::following(state, question.leader_epoch)?;
+        let follower = self.partition.as_follower(question.leader_epoch);
+        self.partition.locked(|state, wakes| {
+            state.followed_log(question.leader_epoch)?;
             let not_ready = || FollowError::Refused("the leader's tier index is not ready".to_owned());
             let Start { log_start_offset, local_start_offset, producers, epochs } = answer.start.ok_or_else(not_ready)?;
             let tier = state.tier.as_deref_mut().filter(|tier| tier.rules.generation == question.generation);
             let (log, tier) = state.log.as_deref_mut().zip(tier).ok_or_else(not_ready)?;
-            tracing::info!(topic = %self.topic(), partition = self.index(), own_end = log.end_offset(), local_start_offset,
+            tracing::info!(topic = %self.partition.topic(), partition = self.partition.index(), own_end = log.end_offset(), local_start_offset,
                 "starting after the records that are in tiered storage");
             // A crash in between leaves a gap in the index, which the leader or the store fills.
             let started = tier.clear(log_start_offset, log).and_then(|()| {
@@ -254,13 +271,13 @@ impl Partition {
                 tier.save(log)
             });
             let log_end = log.end_offset();
-            self.shared.log_was_cut.notify_one();
-            self.step(state, Input::Truncated { log_start: log_start_offset.min(log_end), log_end }, wakes);
+            self.partition.shared.log_was_cut.notify_one();
+            self.partition.step(state, Input::Truncated { log_start: log_start_offset.min(log_end), log_end }, wakes);
             started.map_err(|error| {
-                self.broken(state, &error, wakes);
-                self.cut_short(state, &error, 0)
+                self.partition.broken(state, &error, wakes);
+                follower.cut_short(state, &error, 0)
             })
         })?;
-        self.fetch_position(question.leader_epoch)
+        follower.fetch_position()
     }
 }

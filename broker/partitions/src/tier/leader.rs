@@ -20,8 +20,8 @@ use ottla_tier::{
 use ottla_tier_store::{Source, StoreError, TierStore};
 use tokio::task::JoinSet;
 
-use super::read_only::{self, Followed, Told};
-use super::replica::{ReplicaTier, spans};
+use super::read_only::{self, Followed};
+use super::replica::{ReplicaTier, Told, spans};
 use super::{on_disk, rounds};
 use crate::manager::ReplicaManager;
 use crate::partition::Partition;
@@ -104,7 +104,9 @@ pub(super) async fn run(manager: &Arc<ReplicaManager>, store: &Arc<TierStore>) {
 pub(super) async fn take_turn(manager: &ReplicaManager, store: &TierStore, id: PartitionId) -> Turn {
     let Some(partition) = manager.by_id(id) else { return Turn::Rests };
     let asked = Arc::clone(&partition);
-    let Some((folder, leader_epoch, job)) = on_disk(move || asked.next_job()).await.flatten() else {
+    let Some((folder, leader_epoch, job)) =
+        on_disk(move || asked.as_tier_leader().next_job()).await.flatten()
+    else {
         return Turn::Rests;
     };
     let (is_deletion, is_survey) = (matches!(job, Job::Delete(_)), matches!(job, Job::Survey { .. }));
@@ -130,7 +132,7 @@ pub(super) async fn take_turn(manager: &ReplicaManager, store: &TierStore, id: P
         drop(store.discard(&folder, &[part.object]).await);
         return Turn::Rests;
     }
-    let has_gap = on_disk(move || partition.finish_job(&folder, leader_epoch, done)).await;
+    let has_gap = on_disk(move || partition.as_tier_leader().finish_job(&folder, leader_epoch, done)).await;
     // Somebody may restore the missing objects, so the next round looks again.
     if is_survey && has_gap == Some(true) { Turn::Rests } else { Turn::GoesOn }
 }
@@ -234,22 +236,37 @@ pub(super) fn source(
     }
 }
 
+/// The leader of a tiered partition, as the tasks that work with the store use it. Each call takes the partition's lock.
+#[derive(Debug)]
+pub(super) struct TierLeader<'a> {
+    pub(super) partition: &'a Partition,
+}
+
 impl Partition {
+    pub(super) fn as_tier_leader(&self) -> TierLeader<'_> {
+        TierLeader { partition: self }
+    }
+}
+
+impl TierLeader<'_> {
     /// The next job, and the leader epoch that it belongs to.
     pub(super) fn next_job(&self) -> Option<(Folder, i32, Job)> {
-        self.locked(|state, wakes| {
-            if !state.machine.is_leader() || !self.shared.grant.now().has_lease() {
+        self.partition.locked(|state, wakes| {
+            if !state.machine.is_leader() || !self.partition.shared.grant.now().has_lease() {
                 return None;
             }
             let (log, tier) = (state.log.as_deref()?, state.tier.as_deref_mut()?);
-            let (folder, leader_epoch) = (tier.folder(self), state.machine.leader_epoch());
+            let (folder, leader_epoch) = (tier.folder(self.partition.id()), state.machine.leader_epoch());
             let local_start = log.log_start_offset();
-            if self.is_read_only() {
+            if self.partition.is_read_only() {
                 let told = tier.progress(leader_epoch).to_follow.clone()?;
                 return Some((folder, leader_epoch, Job::Follow(tier.index.clone(), told)));
             }
-            let recovered =
-                self.recovered.as_ref().filter(|recovered| recovered.generation == folder.generation);
+            let recovered = self
+                .partition
+                .recovered
+                .as_ref()
+                .filter(|recovered| recovered.generation == folder.generation);
             let survey = |tier: &ReplicaTier| Job::Survey {
                 index: tier.index.clone(),
                 local_start,
@@ -271,7 +288,7 @@ impl Partition {
                 }
                 Err(error) => {
                     if error.is_storage_fault() {
-                        self.broken(state, &error, wakes);
+                        self.partition.broken(state, &error, wakes);
                     }
                     None
                 }
@@ -291,7 +308,7 @@ impl Partition {
         let (mut from, ends) =
             (first_offset, (stable_offset, tier.progress(leader_epoch).slicing.merge_end_offset()));
         while let Some(span) = tier.rules.next_upload(&segments, from, ends, now_ms) {
-            if let Some(source) = source(self, log, first_offset..span.end_offset, leader_epoch)? {
+            if let Some(source) = source(self.partition, log, first_offset..span.end_offset, leader_epoch)? {
                 return Ok(Some(Job::Upload(source)));
             }
             from = span.end_offset;
@@ -302,12 +319,12 @@ impl Partition {
     /// Takes over the result of a job, unless the leadership has ended meanwhile: then the log may have other records. Returns whether
     /// the index has a gap.
     pub(super) fn finish_job(&self, folder: &Folder, leader_epoch: i32, done: Done) -> bool {
-        self.locked(|state, wakes| {
+        self.partition.locked(|state, wakes| {
             let (Some(log), Some(tier)) = (state.log.as_deref(), state.tier.as_deref_mut()) else {
                 return false;
             };
             let leads = state.machine.is_leader() && state.machine.leader_epoch() == leader_epoch;
-            if !leads || tier.folder(self) != *folder {
+            if !leads || tier.folder(self.partition.id()) != *folder {
                 return false;
             }
             let listed_end = tier.index.end_offset();
@@ -337,8 +354,10 @@ impl Partition {
                 (tier.index.log_start_offset(), tier.index.has_gap(log.log_start_offset()));
             match has_changed.then(|| tier.save(log)) {
                 None => {}
-                Some(Ok(())) => self.step(state, ottla_replica::Input::LogStartMoved { log_start }, wakes),
-                Some(Err(error)) => self.broken(state, &error, wakes),
+                Some(Ok(())) => {
+                    self.partition.step(state, ottla_replica::Input::LogStartMoved { log_start }, wakes);
+                }
+                Some(Err(error)) => self.partition.broken(state, &error, wakes),
             }
             has_gap
         })
@@ -347,7 +366,7 @@ impl Partition {
     /// Returns whether the index has changed. A known log start stays, however little the store shows (T6).
     fn take_survey(&self, log: &Log, tier: &mut ReplicaTier, leader_epoch: i32, parts: Vec<Part>) -> bool {
         let (found, local_start) = (parts.len(), log.log_start_offset());
-        let (topic, partition) = (self.topic(), self.index());
+        let (topic, partition) = (self.partition.topic(), self.partition.index());
         tier.index.fill(parts, local_start);
         let is_first = !std::mem::replace(&mut tier.progress(leader_epoch).is_surveyed, true);
         if !std::mem::replace(&mut tier.is_start_known, true) {

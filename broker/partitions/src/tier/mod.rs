@@ -3,7 +3,6 @@
 //! | module | contents |
 //! |---|---|
 //! | `replica` | one replica's tier index: keeps it in step with the log, and applies retention |
-//! | `read` | reads and searches below the local start |
 //! | `leader` | uploads, deletes expired objects, and fills gaps of the index from the store |
 //! | `cuts` | uploads the newest records of open segments, in objects that partitions share |
 //! | `sweeps` | deletes those objects when they are spent |
@@ -14,7 +13,7 @@
 //! | `folders` | deletes the objects of deleted topics |
 //!
 //! A partition has three offsets that matter here: log start ≤ local start ≤ end of the tiered records. The `Log` knows only the local
-//! start. The tier index has the log start.
+//! start. The tier index has the log start. `partition/read_tiered.rs` reads the records between the two.
 
 mod check;
 mod cuts;
@@ -22,7 +21,6 @@ mod folders;
 pub(crate) mod follower;
 mod leader;
 mod notes;
-pub(crate) mod read;
 mod read_only;
 pub(crate) mod replica;
 mod sweeps;
@@ -40,11 +38,12 @@ use ottla_tier_store::{Owner, TierStore};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::manager::ReplicaManager;
+use crate::shared::PartitionId;
+
 pub use self::check::{CheckError, CheckReport, check};
 pub use self::notes::ReadOffsets;
 pub use self::replica::TierView;
-use crate::manager::ReplicaManager;
-use crate::shared::PartitionId;
 pub use ottla_tier::note_parts::{PART_BYTES, Parts};
 
 /// For notes and sweeps, if no topic has a shorter `ottla.tier.upload.interval.ms`.
@@ -83,12 +82,15 @@ pub fn start(
     tracker.spawn_on(work, &threads);
 }
 
+/// When a download has ended, waiting fetches look again.
 async fn wake_readers(manager: &ReplicaManager, store: &TierStore) {
     loop {
         for Folder { topic_id, partition: index, .. } in store.arrivals().await {
             if let Some(partition) = manager.by_id(PartitionId { topic_id, index }) {
                 // The partition's lock can wait for a disk.
-                tokio::task::spawn_blocking(move || partition.wake_readers());
+                tokio::task::spawn_blocking(move || {
+                    partition.locked(|state, wakes| state.waiting.wake_fetches(wakes));
+                });
             }
         }
     }
@@ -122,25 +124,9 @@ async fn on_disk<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -
 }
 
 impl ReplicaManager {
-    /// A setting of this broker as it applies now.
-    pub fn current_number(&self, name: &str) -> u64 {
-        let in_file = || config::get_i64(&self.properties, name).unsigned_abs();
-        self.own_value(name, |text| text.parse().ok()).unwrap_or_else(in_file)
-    }
-
-    pub(crate) fn tell_store_of_cluster(&self, image: &MetadataImage) {
-        if let Some(store) = &self.shared.options.tier {
-            let generation = ottla_metadata::tier::owner_generation(image);
-            store.set_cluster(Owner { generation, cluster_id: image.cluster_id().to_owned() });
-            if ottla_metadata::tier::has_claimed_store(image) {
-                store.set_claimed();
-            }
-        }
-    }
-
     /// Why this broker cannot upload, in words.
     pub fn tier_trouble(&self) -> Option<String> {
-        let store = self.shared.options.tier.as_ref()?;
+        let store = self.shared().options.tier.as_ref()?;
         let url = store.url();
         if let Some(down) = store.down_for() {
             return Some(format!("cannot use {url} for {} s", down.as_secs()));
@@ -153,18 +139,5 @@ impl ReplicaManager {
         store
             .is_recovering()
             .then(|| format!("the recovery from {url} is not finished; run 'ottla tier recover' again"))
-    }
-
-    /// Gives the store the limits that can change while the broker runs.
-    pub(crate) fn apply_tier_limits(&self) {
-        let Some(store) = &self.shared.options.tier else { return };
-        let image = self.image();
-        let rate =
-            |name| crate::throttles::rate(&image, &self.properties, self.shared.options.broker_id, name);
-        store.copy_throttle.set_rate(rate("remote.log.manager.copy.max.bytes.per.second"));
-        store.fetch_throttle.set_rate(rate("remote.log.manager.fetch.max.bytes.per.second"));
-        store.set_downloads_max(
-            usize::try_from(self.current_number("remote.log.reader.threads")).unwrap_or(1),
-        );
     }
 }

@@ -9,17 +9,21 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_link::log_limit::LogLimit;
+use ottla_log::Log;
 use ottla_metadata::internal_topics::{CONSUMER_OFFSETS, SCHEMAS};
 use ottla_proto::tier::{ReplicaNote, ReplicaNotes, SchemaRecord, SchemaRecords};
+use ottla_replica::PartitionMachine;
 use ottla_tier::History;
 use ottla_tier::exchange::Message;
 use ottla_tier::note_parts::{PART_BYTES, Parts, split};
 use ottla_tier_store::{Note, NoteWriter, StoreError, TierStore};
 use ottla_wire::records::Batches;
 
+use super::replica::ReplicaTier;
 use super::{DEFAULT_INTERVAL, is_first_broker, on_disk, rounds, upload_interval};
 use crate::manager::ReplicaManager;
 use crate::partition::Partition;
+use crate::shared::PartitionId;
 
 /// Metadata and schemas change rarely, and a recovery needs them to read the records. So they do not wait for a whole interval.
 const METADATA_INTERVAL: Duration = Duration::from_secs(60);
@@ -134,8 +138,12 @@ fn content(manager: &ReplicaManager, offsets: &ReadOffsets, note: Note) -> Optio
 
 /// Followers are noted too. So when leadership moves, some broker's note still has the partition.
 pub(super) fn replica_notes(manager: &ReplicaManager) -> ReplicaNotes {
-    let mut replicas: Vec<ReplicaNote> =
-        manager.partitions().iter().filter_map(|partition| partition.tier_note()).collect();
+    let note = |partition: &Arc<Partition>| {
+        partition.rules().tier()?;
+        let state = &mut *partition.lock();
+        state.tier.as_deref_mut()?.note(partition.id(), state.log.as_deref()?, &state.machine)
+    };
+    let mut replicas: Vec<ReplicaNote> = manager.partitions().iter().filter_map(note).collect();
     replicas.sort_unstable_by(|one, other| {
         (&one.topic_id, one.partition).cmp(&(&other.topic_id, other.partition))
     });
@@ -154,7 +162,11 @@ fn digest_of_leaders(notes: &ReplicaNotes) -> u64 {
 /// The records that are committed now, so that a client who keeps writing cannot keep the note from ending.
 pub(super) fn schemas(partition: Arc<Partition>, part_bytes: usize) -> Option<Parts> {
     // This fails as long as an earlier leader may have committed more.
-    let end = partition.list_offset(crate::OffsetQuery::Latest, Some(crate::Isolation::ReadUncommitted), -1);
+    let end = partition.reader().list_offset(
+        crate::OffsetQuery::Latest,
+        Some(crate::Isolation::ReadUncommitted),
+        -1,
+    );
     let mut rest = Some(0..end.ok()?.offset);
     Some(Box::new(std::iter::from_fn(move || {
         let mut offsets = rest.take()?;
@@ -168,7 +180,9 @@ pub(super) fn schemas(partition: Arc<Partition>, part_bytes: usize) -> Option<Pa
 fn schema_part(partition: &Partition, offsets: &mut Range<i64>, part_bytes: usize) -> Option<Vec<u8>> {
     let mut part = Vec::new();
     while !offsets.is_empty() {
-        let Some(slice) = partition.read_own(offsets.start, SCHEMA_READ_BYTES, false).ok()? else { break };
+        let Some(slice) = partition.reader().read_own(offsets.start, SCHEMA_READ_BYTES, false).ok()? else {
+            break;
+        };
         for batch in Batches::new(slice.to_bytes().ok()?) {
             let batch = batch.ok()?;
             // The registry skips what it cannot read, too.
@@ -190,18 +204,18 @@ fn schema_part(partition: &Partition, offsets: &mut Range<i64>, part_bytes: usiz
     Some(part)
 }
 
-impl Partition {
-    fn tier_note(&self) -> Option<ReplicaNote> {
-        self.rules().tier()?;
-        let state = &mut *self.lock();
-        let (log, tier) =
-            (state.log.as_deref()?, state.tier.as_deref_mut().filter(|tier| tier.is_start_known)?);
-        let listed = tier.listed(log, ottla_link::Clock::steady_wall_ms());
-        let progress = tier.progress(state.machine.leader_epoch());
+impl ReplicaTier {
+    /// `None`: this replica does not know where its log starts.
+    fn note(&mut self, id: PartitionId, log: &Log, machine: &PartitionMachine) -> Option<ReplicaNote> {
+        if !self.is_start_known {
+            return None;
+        }
+        let listed = self.listed(log, ottla_link::Clock::steady_wall_ms());
+        let progress = self.progress(machine.leader_epoch());
         let stored_end_offset = progress.slicing.stored_end_offset(listed);
         // A follower that has not heard from its leader may still have records that the leader has not.
-        let leader_epoch = if state.machine.is_leader() || progress.is_reconciled {
-            state.machine.leader_epoch()
+        let leader_epoch = if machine.is_leader() || progress.is_reconciled {
+            machine.leader_epoch()
         } else {
             log.latest_epoch().unwrap_or(0)
         };
@@ -209,19 +223,19 @@ impl Partition {
             epochs: &log.epoch_starts(),
             leader_epoch,
             // A follower's log can end before its leader's epoch begins.
-            end_offset: if state.machine.is_leader() { log.end_offset() } else { i64::MAX },
-            stored_end_offset: (!tier.index.has_gap(log.log_start_offset())).then_some(stored_end_offset),
+            end_offset: if machine.is_leader() { log.end_offset() } else { i64::MAX },
+            stored_end_offset: (!self.index.has_gap(log.log_start_offset())).then_some(stored_end_offset),
         };
         Some(ReplicaNote {
-            topic_id: Bytes::copy_from_slice(self.topic_id().as_bytes()),
-            generation: tier.rules.generation,
-            partition: self.index(),
+            topic_id: Bytes::copy_from_slice(id.topic_id.as_bytes()),
+            generation: self.rules.generation,
+            partition: id.index,
             leader_epoch,
-            log_start_offset: tier.index.log_start_offset(),
-            low_watermark: if state.machine.is_leader() { state.machine.low_watermark().max(0) } else { 0 },
-            listed_end_offset: tier.index.covered_from(0),
+            log_start_offset: self.index.log_start_offset(),
+            low_watermark: if machine.is_leader() { machine.low_watermark().max(0) } else { 0 },
+            listed_end_offset: self.index.covered_from(0),
             stored_end_offset,
-            lineage: history.lineage(&tier.index),
+            lineage: history.lineage(&self.index),
         })
     }
 }

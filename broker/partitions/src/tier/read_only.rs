@@ -15,27 +15,17 @@ use ottla_metadata::tier::{read_only_topic, tiered_topics};
 use ottla_proto::controller::{
     CreatePartitions, CreatedTopic, DeleteTopics, NewPartitions, RestoreTopics, TopicName,
 };
-use ottla_proto::tier::{Catalog, CatalogTopic, Recovered, ReplicaNote};
+use ottla_proto::tier::{Catalog, CatalogTopic, Recovered};
 use ottla_replica::Input;
 use ottla_tier::{Extent, Folder, Part, TierIndex, valid_end_offset};
 use ottla_tier_store::{StoreError, TierStore};
 
-use super::leader::with_valid_offsets;
+use super::leader::{TierLeader, with_valid_offsets};
+use super::replica::Told;
 use super::{is_first_broker, on_disk, rounds};
 use crate::manager::ReplicaManager;
-use crate::partition::{Partition, State};
+use crate::partition::State;
 use crate::waiter::Wakes;
-
-/// What the other cluster says about a partition.
-#[derive(Debug, Clone, PartialEq)]
-pub(super) struct Told {
-    note: ReplicaNote,
-    recovered: Option<Recovered>,
-    /// The other cluster keeps records for at least so many milliseconds, unless somebody deletes them.
-    kept_ms: i64,
-    /// When this broker has read it. A listing from before that can lack objects.
-    at: Instant,
-}
 
 pub(super) async fn run(manager: &Arc<ReplicaManager>, store: &TierStore, controller: &ControllerClient) {
     let mut rounds = rounds(manager);
@@ -80,7 +70,7 @@ async fn round(
             let Some(topic) = topics.get(&partition.topic_id().as_bytes()[..]) else { continue };
             let state = &mut *partition.lock();
             let Some(tier) = state.tier.as_deref_mut() else { continue };
-            let folder = tier.folder(&partition);
+            let folder = tier.folder(partition.id());
             let told = Told {
                 note: notes.of(&folder),
                 recovered: topic.recovered.get(&folder.partition).cloned(),
@@ -207,7 +197,7 @@ pub(super) async fn follow(
     Ok(Followed { parts: with_valid_offsets(parts, Some(&valid)), extent, told })
 }
 
-impl Partition {
+impl TierLeader<'_> {
     pub(super) fn take_followed(
         &self,
         state: &mut State,
@@ -229,7 +219,7 @@ impl Partition {
             tier.save(log)
         };
         if let Err(error) = move_log() {
-            return self.broken(state, &error, wakes);
+            return self.partition.broken(state, &error, wakes);
         }
         let (log_start, log_end) = (tier.index.log_start_offset(), log.end_offset());
         let progress = tier.progress(leader_epoch);
@@ -240,14 +230,8 @@ impl Partition {
             Input::Synced { synced_end: log_end },
             Input::LogStartMoved { log_start },
         ] {
-            self.step(state, input, wakes);
+            self.partition.step(state, input, wakes);
         }
-        Self::mark_all(state, wakes);
-    }
-
-    /// Whether this is a topic of the other cluster, which nobody can change here.
-    pub(crate) fn is_read_only(&self) -> bool {
-        self.shared.options.tier.as_ref().is_some_and(|store| store.is_read_only())
-            && self.loaded_rules().tier().is_some()
+        state.waiting.wake_fetches(wakes);
     }
 }

@@ -4,26 +4,24 @@
 //! record is deleted because of it (T3).
 
 use std::collections::BTreeMap;
+use std::time::Instant;
 
 use ottla_link::Clock;
-use ottla_link::log_limit::LogLimit;
 use ottla_log::{Log, LogError, TierFile};
-use ottla_proto::tier::Recovered;
-use ottla_replica::Input;
+use ottla_proto::tier::{Recovered, ReplicaNote};
+use ottla_replica::PartitionMachine;
 use ottla_tier::{Agreed, Folder, Listed, Slicing, Span, TierIndex, TierRules};
 
-use super::read_only::Told;
-use crate::partition::{Partition, State};
-use crate::waiter::Wakes;
+use crate::shared::PartitionId;
 
 /// What a replica of a tiered topic knows about the store.
 #[derive(Debug)]
 pub(crate) struct ReplicaTier {
-    pub(super) rules: TierRules,
-    pub(super) index: TierIndex,
+    pub(crate) rules: TierRules,
+    pub(crate) index: TierIndex,
     /// False if neither file is there: tiered storage was turned on while this broker was down, or both are lost. Then the index claims
     /// that the log starts at 0, so that nobody deletes anything, until the leader or the store tells more.
-    pub(super) is_start_known: bool,
+    pub(crate) is_start_known: bool,
     pub(super) is_unsaved: bool,
     /// See [`Listed::whole_ms`].
     whole_ms: i64,
@@ -51,6 +49,17 @@ pub(super) struct Progress {
     /// Leader in a read-only cluster: the last note that it has acted on, and the next.
     pub(super) followed: Option<Told>,
     pub(super) to_follow: Option<Told>,
+}
+
+/// What the other cluster says about a partition.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Told {
+    pub(super) note: ReplicaNote,
+    pub(super) recovered: Option<Recovered>,
+    /// The other cluster keeps records for at least so many milliseconds, unless somebody deletes them.
+    pub(super) kept_ms: i64,
+    /// When this broker has read it. A listing from before that can lack objects.
+    pub(super) at: Instant,
 }
 
 /// A replica of a tiered topic, for describe requests and metrics.
@@ -177,12 +186,8 @@ impl ReplicaTier {
         Some(Agreed { leader_epoch, end_offset })
     }
 
-    pub(super) fn folder(&self, partition: &Partition) -> Folder {
-        Folder {
-            topic_id: partition.topic_id(),
-            generation: self.rules.generation,
-            partition: partition.index(),
-        }
+    pub(crate) fn folder(&self, partition: PartitionId) -> Folder {
+        Folder { topic_id: partition.topic_id, generation: self.rules.generation, partition: partition.index }
     }
 
     /// What has been done in this leader epoch.
@@ -256,105 +261,80 @@ impl ReplicaTier {
         (self.is_start_known, self.progress) = (true, Progress::default());
         self.save(log)
     }
-}
 
-impl Partition {
-    /// Takes over the topic's settings for tiered storage.
-    pub(crate) fn take_tier_rules(&self, state: &mut State, rules: Option<TierRules>, wakes: &mut Wakes) {
-        let Some(log) = &state.log else { return };
-        let changed = match (&mut state.tier, rules) {
-            (None, None) => return,
+    /// Takes over the topic's settings. `Some`: they have turned tiered storage on or off, or begun a new generation.
+    pub(crate) fn take_rules(
+        tier: &mut Option<Box<Self>>,
+        log: &Log,
+        rules: Option<TierRules>,
+    ) -> Option<Result<(), LogError>> {
+        match (tier.as_deref_mut(), rules) {
+            (None, None) => None,
             (Some(tier), Some(rules)) if tier.rules.generation == rules.generation => {
                 tier.rules = rules;
-                return;
+                None
             }
             (_, None) => {
-                state.tier = None;
-                log.remove_tier_files()
+                *tier = None;
+                Some(log.remove_tier_files())
             }
             (_, Some(rules)) => {
                 let index = TierIndex::new(rules.generation, log.log_start_offset());
-                let tier = state.tier.insert(ReplicaTier::new(rules, index, true));
+                let tier = tier.insert(Self::new(rules, index, true));
                 // The next upload or retention check writes it: all metadata would wait here for the syncs of thousands of replicas. After
                 // a restart before that, it is as if tiered storage had been turned on while this broker was down.
                 tier.is_unsaved = log.log_start_offset() > 0;
-                Ok(())
+                Some(Ok(()))
             }
-        };
-        // What only the store had is gone now.
-        let log_start = log.log_start_offset();
-        self.step(state, Input::LogStartMoved { log_start }, wakes);
-        Self::mark_all(state, wakes);
-        if let Err(error) = changed {
-            self.broken(state, &error, wakes);
         }
     }
 
-    /// Moves the log start and the local start as far as retention allows. The log then deletes the segments before the local start.
-    pub(crate) fn apply_tier_retention(&self, state: &mut State, now_ms: i64, wakes: &mut Wakes) {
-        let high_watermark = state.machine.high_watermark();
-        let (Some(log), Some(tier), false) = (&mut state.log, &mut state.tier, self.is_read_only()) else {
-            return;
-        };
-        static NO_STORE: LogLimit = LogLimit::of_troubles();
-        if self.shared.options.tier.is_none()
-            && let Some(left_out) = NO_STORE.line(&())
-        {
-            tracing::error!(topic = %self.topic(), left_out, "the topic uses tiered storage, but this broker has none, so it cannot \
-                upload or read old records; set remote.log.storage.system.enable=true and ottla.tier.url");
-        }
+    /// Moves the local start as far as retention allows. For a leader, returns where the whole log is to start. Followers take that over.
+    pub(crate) fn apply_retention(
+        &mut self,
+        log: &mut Log,
+        machine: &PartitionMachine,
+        now_ms: i64,
+    ) -> Result<Option<i64>, LogError> {
+        let high_watermark = machine.high_watermark();
         let mut segments = spans(log, now_ms);
-        let mut move_local_start = || {
-            if tier.rules.must_roll(&segments, high_watermark, now_ms) {
-                log.roll()?;
-                segments = spans(log, now_ms);
-            }
-            if tier.is_unsaved {
-                tier.save(log)?;
-            }
-            let offsets = (log.log_start_offset(), high_watermark);
-            let local_start = tier.rules.local_start(&tier.index, &segments, offsets, now_ms);
-            log.increment_log_start_offset(if tier.is_unsaved {
-                tier.index.log_start_offset()
-            } else {
-                local_start
-            })
-        };
-        if let Err(error) = move_local_start() {
-            return self.broken(state, &error, wakes);
+        if self.rules.must_roll(&segments, high_watermark, now_ms) {
+            log.roll()?;
+            segments = spans(log, now_ms);
         }
-        // Followers take over the leader's log start.
-        if state.machine.is_leader() {
-            let log_start = tier.rules.log_start(&tier.index, &segments, high_watermark, now_ms);
-            // If this fails, the partition is offline.
-            _ = self.move_log_start(state, log_start, wakes);
+        if self.is_unsaved {
+            self.save(log)?;
         }
+        let offsets = (log.log_start_offset(), high_watermark);
+        let local_start = self.rules.local_start(&self.index, &segments, offsets, now_ms);
+        log.increment_log_start_offset(if self.is_unsaved {
+            self.index.log_start_offset()
+        } else {
+            local_start
+        })?;
+        Ok(machine.is_leader().then(|| self.rules.log_start(&self.index, &segments, high_watermark, now_ms)))
     }
 
-    /// What this replica has in tiered storage; `None` if its topic does not use it.
-    pub fn tier_view(&self) -> Option<TierView> {
-        self.rules().tier()?;
-        let (state, now_ms) = (&mut *self.lock(), Clock::steady_wall_ms());
-        let (log, tier) = (state.log.as_deref()?, state.tier.as_deref_mut()?);
-        let (listed, slicing) =
-            (tier.listed(log, now_ms), tier.progress(state.machine.leader_epoch()).slicing);
-        let stable_offset = log.last_stable_offset(state.machine.high_watermark());
+    pub(crate) fn view(&mut self, log: &Log, machine: &PartitionMachine) -> TierView {
+        let now_ms = Clock::steady_wall_ms();
+        let (listed, slicing) = (self.listed(log, now_ms), self.progress(machine.leader_epoch()).slicing);
+        let stable_offset = log.last_stable_offset(machine.high_watermark());
         let (index, uploaded, stored_end) =
-            (&tier.index, listed.end_offset, slicing.stored_end_offset(listed));
+            (&self.index, listed.end_offset, slicing.stored_end_offset(listed));
         let mut waiting = spans(log, now_ms);
         waiting.pop();
         waiting.retain(|segment| segment.end_offset > uploaded && segment.bytes > 0);
-        Some(TierView {
+        TierView {
             local_start_offset: log.log_start_offset(),
             tiered_offset: index.end_offset().map_or(-1, |end| end - 1),
             tiered_bytes: index.parts().iter().map(ottla_tier::Part::bytes).sum(),
             lag_segments: waiting.len(),
             lag_bytes: waiting.iter().map(|segment| segment.bytes).sum(),
             stored_offset: if stored_end > index.log_start_offset() { stored_end - 1 } else { -1 },
-            unstored_ms: tier
+            unstored_ms: self
                 .rules
                 .upload_interval_ms
                 .map_or(0, |_| slicing.unstored_ms(listed, stable_offset, now_ms)),
-        })
+        }
     }
 }

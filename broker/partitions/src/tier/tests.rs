@@ -23,7 +23,7 @@ use rand::{RngExt, SeedableRng};
 use super::follower::adopt;
 use super::leader::{Done, Turn, carry_out, take_turn};
 use super::{check, cuts, notes, sweeps};
-use crate::read::FetchPartition;
+use crate::partition::read::FetchPartition;
 use crate::{FetchingReplica, Isolation, OffsetQuery, Partition, ReplicaManager, ReplicaOptions, Waiter};
 
 struct Broker {
@@ -136,7 +136,8 @@ impl Pair {
             let mut builder = BatchBuilder::new(BatchOptions::default());
             builder.add(Clock::wall_ms(), None, Some(&value), &[]).unwrap();
             self.replica(self.leader)
-                .append_as_leader(builder.finish().unwrap(), 1, Clock::wall_ms())
+                .as_leader()
+                .append(builder.finish().unwrap(), 1, Clock::wall_ms())
                 .unwrap();
         }
         vec![value; count]
@@ -145,8 +146,8 @@ impl Pair {
     /// One fetch of the follower. False: it has everything.
     fn replicate_once(&self) -> bool {
         let (leader, follower) = (self.replica(self.leader), self.replica(1 - self.leader));
-        let position = follower.fetch_position(self.epoch).unwrap();
-        let answer = leader.fetch(&FetchPartition {
+        let position = follower.as_follower(self.epoch).fetch_position().unwrap();
+        let answer = leader.reader().fetch(&FetchPartition {
             replica: Some(FetchingReplica { broker_id: id(1 - self.leader), broker_epoch: -1 }),
             last_fetched_epoch: position.last_fetched_epoch,
             log_start_offset: position.log_start_offset,
@@ -154,22 +155,25 @@ impl Pair {
         });
         let next = match (answer.error, answer.diverging) {
             (ErrorCode::None, Some((epoch, end_offset))) => {
-                follower.truncate_to_leader(self.epoch, EpochEnd { epoch, end_offset })
+                follower.as_follower(self.epoch).truncate_to_leader(EpochEnd { epoch, end_offset })
             }
             (ErrorCode::None, None) => {
                 let records = answer.slice.map(|slice| slice.to_bytes().unwrap()).unwrap_or_default();
-                follower.append_as_follower(
-                    self.epoch,
+                follower.as_follower(self.epoch).append(
                     &records,
                     answer.high_watermark,
                     answer.log_start_offset,
                 )
             }
-            (ErrorCode::OffsetOutOfRange, _) => follower.start_over(self.epoch, answer.log_start_offset),
+            (ErrorCode::OffsetOutOfRange, _) => {
+                follower.as_follower(self.epoch).start_over(answer.log_start_offset)
+            }
             (ErrorCode::OffsetMovedToTieredStorage, _) => {
-                let (_, question) = follower.tier_question(true).unwrap();
-                let Some(answer) = leader.tier_answer(&question, usize::MAX) else { return false };
-                follower.start_behind_store(&question, answer)
+                let (_, question) = follower.as_tier_follower().question(true).unwrap();
+                let Some(answer) = leader.as_tier_leader().answer(&question, usize::MAX) else {
+                    return false;
+                };
+                follower.as_tier_follower().start_behind_store(&question, answer)
             }
             other => panic!("{other:?}"),
         };
@@ -182,8 +186,9 @@ impl Pair {
 
     async fn exchange(&self) {
         let follower = self.replica(1 - self.leader);
-        let Some((_, question)) = follower.tier_question(false) else { return };
-        let answer = self.replica(self.leader).tier_answer(&question, usize::MAX).unwrap_or_default();
+        let Some((_, question)) = follower.as_tier_follower().question(false) else { return };
+        let answer =
+            self.replica(self.leader).as_tier_leader().answer(&question, usize::MAX).unwrap_or_default();
         adopt(&self.brokers[1 - self.leader].store, vec![(follower, question)], vec![answer]).await;
     }
 
@@ -199,7 +204,7 @@ impl Pair {
 
     fn retain(&self) {
         for at in 0..2 {
-            self.replica(at).enforce_retention(Clock::wall_ms());
+            self.replica(at).maintenance().enforce_retention(Clock::wall_ms());
         }
     }
 
@@ -218,7 +223,7 @@ impl Pair {
         let (replica, mut values) = (self.replica(at), Vec::new());
         let mut offset = replica.view().log_start_offset;
         while offset < replica.high_watermark() {
-            let result = replica.fetch(&fetch(offset));
+            let result = replica.reader().fetch(&fetch(offset));
             if result.error != ErrorCode::None {
                 return Err(result.error);
             }
@@ -339,7 +344,7 @@ async fn objects_stay_until_every_replica_has_moved_its_log_start() {
     let pair = Pair::new();
     pair.produce(10);
     pair.settle().await;
-    pair.replica(0).delete_records(7, &Waiter::new(1)).unwrap();
+    pair.replica(0).as_leader().delete_records(7, &Waiter::new(1)).unwrap();
     pair.lead().await;
     assert_eq!(pair.objects(), 3);
     pair.settle().await;
@@ -359,7 +364,7 @@ async fn without_the_store_new_records_are_served_and_the_log_start_stays() {
     pair.settle().await;
     assert_eq!(pair.read(0).await, Err(ErrorCode::KafkaStorageError));
     assert_eq!((pair.replica(1).view().log_start_offset, pair.local_start(1)), (0, 9));
-    assert!(pair.replica(1).fetch(&fetch(9)).slice.is_some());
+    assert!(pair.replica(1).reader().fetch(&fetch(9)).slice.is_some());
     std::fs::rename(&gone, &store).unwrap();
     pair.settle().await;
     assert_eq!((pair.local_start(1), pair.read(1).await), (18, Ok(written)));
@@ -376,8 +381,9 @@ async fn a_lost_index_comes_back_from_the_store_and_nothing_is_deleted_meanwhile
     });
     pair.replicate();
     pair.retain();
-    let earliest =
-        |pair: &Pair| pair.replica(0).list_offset(OffsetQuery::Earliest, None, -1).map(|found| found.offset);
+    let earliest = |pair: &Pair| {
+        pair.replica(0).reader().list_offset(OffsetQuery::Earliest, None, -1).map(|found| found.offset)
+    };
     assert_eq!(earliest(&pair), Err(ErrorCode::OffsetNotAvailable));
     assert_eq!(pair.read(0).await, Err(ErrorCode::KafkaStorageError));
     pair.settle().await;
@@ -390,7 +396,7 @@ async fn a_store_that_shows_too_little_does_not_move_the_log_start_of_a_lost_ind
     let mut pair = Pair::new();
     let written = pair.produce(10);
     pair.settle().await;
-    pair.replica(0).delete_records(1, &Waiter::new(1)).unwrap();
+    pair.replica(0).as_leader().delete_records(1, &Waiter::new(1)).unwrap();
     pair.settle().await;
     let topic = pair.directory.path().join(format!("store/{}", pair.replica(0).topic_id().simple()));
     let hidden = pair.directory.path().join("hidden");
@@ -415,7 +421,7 @@ async fn a_new_replica_knows_the_producers_whose_records_are_only_in_the_store()
         let mut builder = BatchBuilder::new(options);
         builder.add(Clock::wall_ms(), None, Some(b"once"), &[]).unwrap();
         let appended =
-            pair.replica(pair.leader).append_as_leader(builder.finish().unwrap(), 1, Clock::wall_ms());
+            pair.replica(pair.leader).as_leader().append(builder.finish().unwrap(), 1, Clock::wall_ms());
         appended.unwrap().base_offset
     };
     assert_eq!(send(&pair), 0);
@@ -448,7 +454,7 @@ async fn whatever_happens_the_leader_serves_its_own_history_and_its_follower_the
                 7..10 => _ = pair.lead().await,
                 10 => {
                     let (replica, Broker { manager, store }) = (pair.replica(leader), &pair.brokers[leader]);
-                    if let Some((folder, epoch, job)) = replica.next_job() {
+                    if let Some((folder, epoch, job)) = replica.as_tier_leader().next_job() {
                         late.push((
                             replica,
                             folder,
@@ -459,7 +465,7 @@ async fn whatever_happens_the_leader_serves_its_own_history_and_its_follower_the
                 }
                 11 => {
                     for (replica, folder, epoch, done) in late.drain(..) {
-                        replica.finish_job(&folder, epoch, done);
+                        replica.as_tier_leader().finish_job(&folder, epoch, done);
                     }
                 }
                 12..14 => pair.exchange().await,
@@ -469,7 +475,7 @@ async fn whatever_happens_the_leader_serves_its_own_history_and_its_follower_the
                 _ => {
                     let replica = pair.replica(leader);
                     let before = dice.random_range(0..=replica.high_watermark() / 3);
-                    replica.delete_records(before, &Waiter::new(1)).unwrap();
+                    replica.as_leader().delete_records(before, &Waiter::new(1)).unwrap();
                 }
             }
             if step % 10 == 9 {
@@ -585,7 +591,7 @@ async fn whatever_happens_a_recovery_finds_every_record_that_was_once_in_the_sto
                 }
                 14 => {
                     let Broker { manager, store } = &pair.brokers[pair.leader];
-                    if let Some((folder, epoch, job)) = leader.next_job()
+                    if let Some((folder, epoch, job)) = leader.as_tier_leader().next_job()
                         && let Ok(done) = carry_out(manager, store, &folder, job).await
                     {
                         late.push((leader, folder, epoch, done));
@@ -594,7 +600,7 @@ async fn whatever_happens_a_recovery_finds_every_record_that_was_once_in_the_sto
                 15..19 => written.extend(pair.produce(dice.random_range(1..4))),
                 19 => {
                     for (replica, folder, epoch, done) in late.drain(..) {
-                        replica.finish_job(&folder, epoch, done);
+                        replica.as_tier_leader().finish_job(&folder, epoch, done);
                     }
                 }
                 20 => pair.retain(),
@@ -605,7 +611,7 @@ async fn whatever_happens_a_recovery_finds_every_record_that_was_once_in_the_sto
                 22 => pair.restart(at, "store", drop),
                 _ => {
                     let before = dice.random_range(0..=leader.high_watermark() / 2);
-                    leader.delete_records(before, &Waiter::new(1)).unwrap();
+                    leader.as_leader().delete_records(before, &Waiter::new(1)).unwrap();
                 }
             }
             if store_fails {
@@ -637,10 +643,10 @@ async fn turning_tiered_storage_on_leaves_the_files_to_the_retention_check() {
     pair.brokers = vec![pair.open(0, "store")];
     pair.brokers[0].manager.apply_image(&image(1, 1, 1, (0, 0), &[1]), None);
     pair.produce(3);
-    pair.replica(0).delete_records(2, &Waiter::new(1)).unwrap();
+    pair.replica(0).as_leader().delete_records(2, &Waiter::new(1)).unwrap();
     pair.elect(0);
     assert_eq!((pair.replica(0).view().log_start_offset, index.exists()), (2, false));
-    pair.replica(0).enforce_retention(Clock::steady_wall_ms());
+    pair.replica(0).maintenance().enforce_retention(Clock::steady_wall_ms());
     assert!(index.exists());
 }
 
@@ -655,7 +661,7 @@ async fn schemas_are_noted_in_parts_that_can_end_inside_a_batch() {
         for key in keys.bytes() {
             builder.add(Clock::wall_ms(), Some(&[key]), Some(&[0; 40]), &[]).unwrap();
         }
-        pair.replica(0).append_as_leader(builder.finish().unwrap(), 1, Clock::wall_ms()).unwrap();
+        pair.replica(0).as_leader().append(builder.finish().unwrap(), 1, Clock::wall_ms()).unwrap();
     }
     let keys = |part: Option<Vec<u8>>| {
         let records = SchemaRecords::decode(&part.unwrap()[..]).unwrap().records;

@@ -107,15 +107,15 @@ struct Open {
 impl Open {
     fn wait(&self, waiter: &Arc<Waiter>) -> AckState {
         if self.is_own_disk {
-            self.replica.await_synced(&self.appended, waiter)
+            self.replica.flusher().await_synced(&self.appended, waiter)
         } else {
-            self.replica.await_ack(&self.appended, waiter)
+            self.replica.as_leader().await_ack(&self.appended, waiter)
         }
     }
 
     fn result(&self) -> AckState {
         if self.is_own_disk {
-            self.replica.synced_result(&self.appended)
+            self.replica.flusher().synced_result(&self.appended)
         } else {
             // If only the lease is late, the records are in the log, and the client must not send them again as new ones.
             fate(&self.replica, &self.appended)

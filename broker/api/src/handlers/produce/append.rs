@@ -148,11 +148,11 @@ impl Append {
             return self.refused(index, ProduceRefusal::from(ErrorCode::InvalidRecord));
         };
         if self.is_overdrawn {
-            return self.refused(index, replica.refuse_for_now(&records, OVER_QUOTA));
+            return self.refused(index, replica.as_leader().refuse_for_now(&records, OVER_QUOTA));
         }
         self.growth.watch(replica, &self.context.quotas, call);
         if self.growth.must_refuse(replica) {
-            return self.refused(index, replica.refuse_for_now(&records, GROWN_TOO_MUCH));
+            return self.refused(index, replica.as_leader().refuse_for_now(&records, GROWN_TOO_MUCH));
         }
         self.waits_for_rate |= self.growth.must_wait(replica);
         // The search is short: after three large batches, one of the other conditions holds.
@@ -231,7 +231,7 @@ impl Append {
 
     /// Has the client send a deferred batch again.
     pub(super) fn refuse_for_now(&mut self, batch: &Deferred, reason: &'static str) -> PartitionResponse {
-        self.refused(batch.replica.index(), batch.replica.refuse_for_now(&batch.records, reason))
+        self.refused(batch.replica.index(), batch.replica.as_leader().refuse_for_now(&batch.records, reason))
     }
 
     /// The bytes of the error messages so far.

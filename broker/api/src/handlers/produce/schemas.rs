@@ -16,10 +16,10 @@ pub(super) fn append_quickly(
     request: &ClientRequest,
 ) -> ClientAppend {
     let Some(demands) = replica.schema_validation() else {
-        return replica.append_quickly(records, request, None);
+        return replica.as_leader().append_quickly(records, request, None);
     };
     let mut inspector = context.schemas.inspector(replica.topic(), demands, Patience::None);
-    match replica.append_quickly(records.clone(), request, Some(&mut inspector)) {
+    match replica.as_leader().append_quickly(records.clone(), request, Some(&mut inspector)) {
         ClientAppend::Over(Err(refusal)) => {
             if inspector.finish() {
                 ClientAppend::Over(Err(refusal))
@@ -40,11 +40,11 @@ pub(super) fn append_slowly(
     patience: Patience,
 ) -> Result<AppendedRecords, ProduceRefusal> {
     let Some(demands) = replica.schema_validation() else {
-        return replica.append_of_client(records, request, None);
+        return replica.as_leader().append_of_client(records, request, None);
     };
     let mut inspector = context.schemas.inspector(replica.topic(), demands, patience);
-    let appended = replica.append_of_client(records.clone(), request, Some(&mut inspector));
-    appended.map_err(
-        |refusal| if inspector.finish() { refusal } else { replica.refuse_for_now(&records, NO_REGISTRY) },
-    )
+    let appended = replica.as_leader().append_of_client(records.clone(), request, Some(&mut inspector));
+    appended.map_err(|refusal| {
+        if inspector.finish() { refusal } else { replica.as_leader().refuse_for_now(&records, NO_REGISTRY) }
+    })
 }

@@ -9,7 +9,7 @@ use ottla_coordinator::group::TopicPartition;
 use ottla_coordinator::transaction::verification::{VerificationGuard, error_for_produce};
 use ottla_coordinator_runtime::caller::Caller;
 use ottla_coordinator_runtime::transactions::verification::Question;
-use ottla_partitions::{Partition, Standing, is_transactional};
+use ottla_partitions::{Partition, TransactionCheck, is_transactional};
 use ottla_wire::encode::Records;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::ProduceRequest;
@@ -109,8 +109,8 @@ impl Questions {
         let sequence = (self.version < ADDS_FROM).then_some(header.base_sequence);
         let (producer_id, producer_epoch) = (header.producer_id, header.producer_epoch);
         let (id, now_ms) = (&self.transactional_id, BrokerContext::now_ms());
-        let standing = replica.transaction_standing(id, producer_id, producer_epoch, sequence, now_ms);
-        if let Ok(Standing::Ask(guard)) = standing {
+        let check = replica.transactions().check(id, producer_id, producer_epoch, sequence, now_ms);
+        if let Ok(TransactionCheck::Ask(guard)) = check {
             let partition =
                 TopicPartition { topic: Text::from(&**replica.topic()), partition: replica.index() };
             self.asking.push(Asking {
@@ -155,7 +155,11 @@ impl Questions {
                         verified.insert(one.place, Err(error_for_produce(code, version)));
                         continue;
                     }
-                    one.replica.note_holder(producer_id, &transactional_id, BrokerContext::now_ms());
+                    one.replica.transactions().note_holder(
+                        producer_id,
+                        &transactional_id,
+                        BrokerContext::now_ms(),
+                    );
                     if attempt == ATTEMPTS_MAX || one.still_counts() {
                         verified.insert(one.place, Ok(one.guard));
                     } else if let Some(guard) = one.stand_again(&transactional_id) {
@@ -174,23 +178,23 @@ impl Questions {
 
 impl Asking {
     fn still_counts(&self) -> bool {
-        self.replica.is_verified(self.producer_id, self.guard)
+        self.replica.transactions().is_verified(self.producer_id, self.guard)
     }
 
     /// The answer came too late: another question, unless the transaction is open by now or can never be.
     fn stand_again(&self, transactional_id: &str) -> Option<VerificationGuard> {
         let Self { producer_id, producer_epoch, sequence, .. } = *self;
         let now_ms = BrokerContext::now_ms();
-        let standing = self.replica.transaction_standing(
+        let check = self.replica.transactions().check(
             transactional_id,
             producer_id,
             producer_epoch,
             sequence,
             now_ms,
         );
-        match standing {
-            Ok(Standing::Ask(guard)) => Some(guard),
-            Ok(Standing::Open) | Err(_) => None,
+        match check {
+            Ok(TransactionCheck::Ask(guard)) => Some(guard),
+            Ok(TransactionCheck::Open) | Err(_) => None,
         }
     }
 }

@@ -55,7 +55,7 @@ impl Broker {
         self.tell_logs(out);
     }
 
-    /// As `broker/partitions/src/log_reports.rs`.
+    /// As `broker/partitions/src/manager/log_reports.rs`.
     fn tell_logs(&mut self, out: &mut Outbox) {
         let own = BrokerId(self.id);
         let reports = self.image.broker(own).is_some_and(|broker| !broker.fenced && broker.reports_logs());
@@ -99,7 +99,7 @@ impl Broker {
         while let Some(role) = metadata::role(image, index) {
             if role.replicas.contains(&self.id) {
                 let (id, machine) = (self.id, self.settings.machine);
-                // As `sync_rest` in `broker/partitions/src/durability.rs`.
+                // As `sync_rest` in `broker/partitions/src/partition/flush.rs`.
                 if machine.synced_only
                     && self.settings.fault != Fault::NoSyncAfterRecovery
                     && let Some(disk) = self.disks.get(&index)

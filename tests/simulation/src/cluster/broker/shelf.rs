@@ -1,5 +1,5 @@
 //! Topics on a broker's disks that are created and deleted: what a start finds, what an image changes, and what a crash in the
-//! middle leaves. It uses the decisions of `ottla_replica::on_disk` in the order of `broker/partitions/src/image_changes.rs`.
+//! middle leaves. It uses the decisions of `ottla_replica::on_disk` in the order of `broker/partitions/src/manager/images.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

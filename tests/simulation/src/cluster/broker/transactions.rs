@@ -1,4 +1,4 @@
-//! The transactions in the partitions of a leader, as in `broker/partitions/src/transactions.rs` and
+//! The transactions in the partitions of a leader, as in `broker/partitions/src/partition/transactions.rs` and
 //! `broker/api/src/handlers/produce/transactional.rs`: which records need a question to the coordinator first, and markers.
 
 use ottla_coordinator::group::Transaction;

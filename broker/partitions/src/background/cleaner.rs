@@ -1,0 +1,340 @@
+//! Compacts the logs whose policy asks for it: `log.cleaner.threads` passes at a time, each for one log.
+//!
+//! Logs take turns in the order in which they became due, so no setting of a topic can keep the others from being compacted. Among
+//! those that became due together, the ones that have reached `max.compaction.lag.ms` come first, then the largest uncompacted
+//! part. A pass reads and writes without the partition's lock and takes it only to replace segments. If a log cannot be
+//! compacted, the broker logs its name, counts it and does not try again until it restarts. The other logs are still compacted.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::{Duration, Instant};
+
+use ottla_link::Clock;
+use ottla_log::compaction::{
+    Cleanable, CompactionError, CompactionPlan, CompactionReport, OffsetMap, compact,
+};
+use ottla_log::directory;
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::directories::log_dir::LogDir;
+use crate::manager::ReplicaManager;
+use crate::options::CleanerOptions;
+use crate::partition::Partition;
+use crate::shared::PartitionId;
+
+/// What the passes share.
+#[derive(Debug, Default)]
+struct Progress {
+    /// First offset of each log that no pass has seen.
+    first_dirty: HashMap<PartitionId, i64>,
+    at_work: HashSet<PartitionId>,
+    uncleanable: HashSet<PartitionId>,
+    queue: Queue,
+}
+
+/// The order of the logs that are due. A log waits for at most one pass of each of the others.
+#[derive(Debug, Default)]
+struct Queue {
+    /// Counts the choices.
+    round: u64,
+    /// The round since which each log has been waiting.
+    waiting: HashMap<PartitionId, u64>,
+    /// Logs whose last pass has ended early, since the last pause for that reason.
+    interrupted: HashSet<PartitionId>,
+}
+
+impl Queue {
+    /// Takes the next one out of all logs that are due now. If it is due again after its pass, it goes to the end.
+    fn take(&mut self, due: &[(PartitionId, Cleanable)]) -> Option<usize> {
+        self.round += 1;
+        let since = |id: &PartitionId| self.waiting.get(id).copied().unwrap_or(self.round);
+        let (at, (next, _)) = due.iter().enumerate().min_by(|(_, (id, log)), (_, (other_id, other))| {
+            let by_wait = since(id).cmp(&since(other_id));
+            by_wait.then(other.must.cmp(&log.must)).then(other.ratio.total_cmp(&log.ratio))
+        })?;
+        let waiting = due.iter().filter(|(id, _)| id != next).map(|(id, _)| (*id, since(id))).collect();
+        self.waiting = waiting;
+        Some(at)
+    }
+
+    /// Whether to go on without a pause after a log has changed during its pass. A client can cause that for each of its logs, so the
+    /// others do not wait for it. But a missing file looks the same and stays missing, so there is a pause when a log fails again.
+    fn goes_on_after(&mut self, interrupted: PartitionId) -> bool {
+        let is_first = self.interrupted.insert(interrupted);
+        if !is_first {
+            self.interrupted.clear();
+        }
+        is_first
+    }
+}
+
+struct Cleaner {
+    manager: Arc<ReplicaManager>,
+    options: CleanerOptions,
+    progress: Mutex<Progress>,
+    stop: CancellationToken,
+}
+
+/// Starts the passes.
+pub(crate) fn start(manager: &Arc<ReplicaManager>, tracker: &TaskTracker, stop: &CancellationToken) {
+    let options = manager.shared().options.cleaner.clone();
+    if !options.enable {
+        return;
+    }
+    let cleaner = Arc::new(Cleaner {
+        manager: Arc::clone(manager),
+        progress: Mutex::default(),
+        stop: stop.clone(),
+        options,
+    });
+    let checkpoints = read_checkpoints(manager);
+    let checkpoints = Arc::new(Mutex::new(checkpoints));
+    for _ in 0..cleaner.options.threads {
+        tracker.spawn(run(Arc::clone(&cleaner), Arc::clone(&checkpoints)));
+    }
+}
+
+/// Entries of the checkpoint files, by name: a partition is known by name until it is first looked at.
+type ByName = HashMap<(String, i32), i64>;
+
+fn read_checkpoints(manager: &ReplicaManager) -> ByName {
+    let mut entries = ByName::new();
+    for log_dir in manager.directories().all() {
+        match directory::read_checkpoint(&log_dir.path().join(directory::CLEANER_OFFSETS)) {
+            Ok(read) => entries.extend(read),
+            // A cache: without it everything is looked at again.
+            Err(error) => {
+                tracing::warn!(directory = %log_dir.path().display(), %error, "cannot use the compaction checkpoint; starting compaction from the beginning");
+            }
+        }
+    }
+    entries
+}
+
+async fn run(cleaner: Arc<Cleaner>, names: Arc<Mutex<ByName>>) {
+    let share = cleaner.options.dedupe_buffer_bytes / cleaner.options.threads.max(1);
+    let mut map = OffsetMap::with_budget(share);
+    loop {
+        let (working, known) = (Arc::clone(&cleaner), Arc::clone(&names));
+        let pass = tokio::task::spawn_blocking(move || {
+            let has_worked = working.pass(&mut map, &known);
+            (map, has_worked)
+        });
+        let has_worked;
+        (map, has_worked) = match pass.await {
+            Ok(done) => done,
+            Err(error) => {
+                tracing::error!(%error, "compaction failed unexpectedly");
+                return;
+            }
+        };
+        let backoff_ms = cleaner.manager.own_value("log.cleaner.backoff.ms", |text| text.parse().ok());
+        let backoff_ms = backoff_ms.unwrap_or(cleaner.options.backoff_ms).max(1);
+        let pause = if has_worked { Duration::ZERO } else { Duration::from_millis(backoff_ms) };
+        tokio::select! {
+            () = cleaner.stop.cancelled() => return,
+            () = tokio::time::sleep(pause) => {}
+        }
+    }
+}
+
+impl Cleaner {
+    /// Compacts the next log; false if a pause is to follow.
+    fn pass(&self, map: &mut OffsetMap, names: &Mutex<ByName>) -> bool {
+        let Some((partition, first_dirty)) = self.choose(names) else { return false };
+        let id = partition.id();
+        let log_dir = partition.log_dir();
+        let outcome = self.compact(&partition, first_dirty, map);
+        let mut progress = self.progress.lock();
+        progress.at_work.remove(&id);
+        let counters = &self.manager.shared().counters;
+        match outcome {
+            Ok(Some((next, report))) => {
+                progress.first_dirty.insert(id, next);
+                progress.queue.interrupted.remove(&id);
+                counters.compactions.add(1);
+                counters.compacted_bytes.add(usize::try_from(report.bytes_read).unwrap_or(usize::MAX));
+                tracing::debug!(
+                    topic = %partition.topic(), partition = id.index, next, read = report.bytes_read,
+                    written = report.bytes_written, keys = report.keys, "compacted"
+                );
+            }
+            Ok(None) | Err(CompactionError::Superseded) => return progress.queue.goes_on_after(id),
+            Err(CompactionError::Stopped) => return false,
+            Err(CompactionError::Log(error)) if error.is_fatal() => {
+                // It may have left the log in between, or tell of the disk.
+                partition.note_fault(&log_dir, &error);
+                if error.can_be_opened_again() {
+                    return false;
+                }
+                tracing::error!(
+                    topic = %partition.topic(), partition = id.index, %error,
+                    "the log cannot be compacted; leaving it alone until the broker restarts"
+                );
+                counters.uncleanable_partitions.add(1);
+                progress.uncleanable.insert(id);
+            }
+            Err(CompactionError::Log(error)) => {
+                tracing::warn!(topic = %partition.topic(), partition = id.index, %error, "compaction failed; trying again later");
+                return false;
+            }
+        }
+        drop(progress);
+        self.write_checkpoint(&partition);
+        true
+    }
+
+    fn choose(&self, names: &Mutex<ByName>) -> Option<(Arc<Partition>, Option<i64>)> {
+        if !self.manager.cleans_up() {
+            return None;
+        }
+        let now_ms = Clock::steady_wall_ms();
+        let (mut due, mut partitions) = (Vec::new(), Vec::new());
+        let mut progress = self.progress.lock();
+        progress.queue.interrupted.retain(|id| self.manager.by_id(*id).is_some());
+        for partition in self.manager.partitions() {
+            let id = partition.id();
+            if !partition.rules().compacts()
+                || progress.at_work.contains(&id)
+                || progress.uncleanable.contains(&id)
+            {
+                continue;
+            }
+            let first_dirty = progress
+                .first_dirty
+                .get(&id)
+                .copied()
+                .or_else(|| names.lock().get(&(partition.topic().to_string(), id.index)).copied());
+            let cleanable = match partition.lock().log.as_ref().map(|log| log.cleanable(first_dirty, now_ms))
+            {
+                Some(Ok(cleanable)) if cleanable.is_due => cleanable,
+                Some(Err(error)) if error.is_passing() => continue,
+                Some(Err(error)) => {
+                    tracing::error!(topic = %partition.topic(), partition = id.index, %error, "the log cannot be compacted");
+                    self.manager.shared().counters.uncleanable_partitions.add(1);
+                    progress.uncleanable.insert(id);
+                    continue;
+                }
+                _ => continue,
+            };
+            due.push((id, cleanable));
+            partitions.push((partition, first_dirty));
+        }
+        let (partition, first_dirty) = partitions.swap_remove(progress.queue.take(&due)?);
+        progress.at_work.insert(partition.id());
+        Some((partition, first_dirty))
+    }
+
+    fn compact(
+        &self,
+        partition: &Partition,
+        first_dirty: Option<i64>,
+        map: &mut OffsetMap,
+    ) -> Result<Option<(i64, CompactionReport)>, CompactionError> {
+        let Some(mut plan) = Self::plan(partition, first_dirty)? else { return Ok(None) };
+        if !self.manager.has_all_in_sync(partition.id()) {
+            plan.wait_for_replica();
+        }
+        let began = Instant::now();
+        let bytes_done = AtomicI64::new(0);
+        #[allow(clippy::cast_precision_loss, reason = "threads are few; a rate needs no last digit")]
+        let threads = self.options.threads.max(1) as f64;
+        let number = |name: &str| self.manager.own_value(name, |text| text.parse::<f64>().ok());
+        let rate = number("log.cleaner.io.max.bytes.per.second")
+            .filter(|rate| *rate > 0.0)
+            .unwrap_or(self.options.io_bytes_per_second_max)
+            / threads;
+        let mut throttle = |bytes: u64| {
+            let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
+            let done = bytes_done.fetch_add(bytes, Ordering::Relaxed).saturating_add(bytes);
+            #[allow(clippy::cast_precision_loss, reason = "a pause needs no last digit")]
+            let due = done as f64 / rate - began.elapsed().as_secs_f64();
+            if due > 0.001 {
+                std::thread::sleep(Duration::from_secs_f64(due.min(1.0)));
+            }
+            !self.stop.is_cancelled()
+        };
+        let mut swap = |group| {
+            let mut state = partition.lock();
+            let log = state.log.as_mut().ok_or(CompactionError::Superseded)?;
+            let old = log.swap_cleaned(group)?;
+            drop(state);
+            self.manager.directories().delete_later(
+                self.manager.shared(),
+                partition.rules().file_delete_delay_ms(),
+                old,
+            );
+            Ok(())
+        };
+        let report = compact(&plan, map, &mut throttle, &mut swap)?;
+        let mut state = partition.lock();
+        let log = state.log.as_mut().ok_or(CompactionError::Superseded)?;
+        Ok(log.finish_compaction(plan, &report).map(|next| (next, report)))
+    }
+
+    fn plan(
+        partition: &Partition,
+        first_dirty: Option<i64>,
+    ) -> Result<Option<CompactionPlan>, CompactionError> {
+        let mut state = partition.lock();
+        let log = state.log.as_mut().ok_or(CompactionError::Superseded)?;
+        Ok(log.plan_compaction(first_dirty, Clock::steady_wall_ms())?)
+    }
+
+    /// Writes the checkpoint of the partition's directory.
+    fn write_checkpoint(&self, changed: &Partition) {
+        let log_dir: Arc<LogDir> = Arc::clone(&changed.lock().log_dir);
+        let entries = || {
+            let partitions = self.manager.partitions();
+            let progress = self.progress.lock();
+            let entry = |partition: &Arc<Partition>| {
+                let offset = *progress.first_dirty.get(&partition.id())?;
+                let state = partition.lock();
+                let log = state.log.as_ref().filter(|_| Arc::ptr_eq(&state.log_dir, &log_dir))?;
+                Some((partition.topic().to_string(), partition.index(), log.first_dirty(offset)))
+            };
+            partitions.iter().filter_map(entry).collect()
+        };
+        if let Err(error) = log_dir.checkpoints.cleaner_offsets.write(entries) {
+            tracing::warn!(%error, "cannot save the progress of compaction");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn id(index: i32) -> PartitionId {
+        PartitionId { topic_id: uuid::Uuid::nil(), index }
+    }
+
+    fn log(index: i32, must: bool, ratio: f64) -> (PartitionId, Cleanable) {
+        (id(index), Cleanable { must, ratio, is_due: true, ..Cleanable::default() })
+    }
+
+    #[test]
+    fn logs_that_are_always_urgent_do_not_starve_the_others() {
+        let mut queue = Queue::default();
+        let due = [log(0, false, 0.6), log(1, true, 0.1), log(2, false, 0.9), log(3, true, 1.0)];
+        let order: Vec<usize> = (0..8).map(|_| queue.take(&due).unwrap()).collect();
+        assert_eq!(order, [3, 1, 2, 0, 3, 1, 2, 0]);
+    }
+
+    #[test]
+    fn new_logs_wait_behind_those_that_were_due_before() {
+        let mut queue = Queue::default();
+        assert_eq!(queue.take(&[log(0, false, 0.6), log(1, true, 1.0)]), Some(1));
+        assert_eq!(queue.take(&[log(0, false, 0.6), log(2, true, 1.0)]), Some(0));
+    }
+
+    #[test]
+    fn interrupted_passes_cause_one_pause_for_all_logs() {
+        let mut queue = Queue::default();
+        let goes_on = [0, 1, 2, 0, 1, 2].map(|index| queue.goes_on_after(id(index)));
+        assert_eq!(goes_on, [true, true, true, false, true, true]);
+    }
+}

@@ -1,0 +1,234 @@
+//! Periodic work for all partitions: one task each for lag, checkpoints, retention and deletion, and for the group commit of
+//! `flush.messages=1`. Disk work runs on blocking threads. `cleaner` compacts logs.
+
+mod cleaner;
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_link::Clock;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::directories::disk_turns::DiskTurns;
+use crate::directories::log_dir::LogDir;
+use crate::manager::{ReplicaManager, backlog, moves};
+use crate::partition::Partition;
+use crate::shared::PartitionId;
+
+/// A follower that lags is noticed within this part of `replica.lag.time.max.ms`; Kafka checks at half.
+const LAG_CHECKS_PER_LAG_TIME: u64 = 2;
+
+/// Proposals without an answer are sent again, and replies whose clients are gone dropped, at least this often.
+const TICK_MS_MAX: u64 = 1_000;
+
+/// `flush.ms` is looked at this often.
+const FLUSH_CHECK_MS: u64 = 1_000;
+
+/// A log without an append for so many of those rounds gives back what it holds in memory.
+const REST_CHECK_ROUNDS: u64 = 10;
+
+/// What could not be synced because the disk is full is tried again after so long.
+const FULL_DISK_PAUSE_MS: u64 = 500;
+
+/// Removed replicas are looked at this often.
+const DELETION_CHECK_MS: u64 = 1_000;
+
+/// Partitions that remember more than their share forget the rest this often.
+const SURPLUS_CHECK_MS: u64 = 1_000;
+
+/// Starts all timers. They end when `stop` is cancelled; `tracker` tells when they have.
+pub fn start(manager: &Arc<ReplicaManager>, tracker: &TaskTracker, stop: &CancellationToken) {
+    let options = manager.shared().options.clone();
+    let tick_ms = (options.replica_lag_time_ms_max / LAG_CHECKS_PER_LAG_TIME).clamp(1, TICK_MS_MAX);
+    every(manager, tracker, stop, tick_ms, ReplicaManager::tick);
+    every_on_disk(manager, tracker, stop, options.high_watermark_checkpoint_ms, |manager| {
+        manager.checkpointer().write_high_watermarks();
+    });
+    every_on_disk(manager, tracker, stop, options.recovery_point_checkpoint_ms, |manager| {
+        // Writes the recovery points as well, if replicas were deleted.
+        if manager.checkpointer().forget_all_stale() {
+            manager.checkpointer().write_recovery_points();
+        }
+    });
+    every_on_disk(manager, tracker, stop, options.retention_check_ms, |manager| {
+        if !manager.cleans_up() {
+            return;
+        }
+        for partition in manager.partitions() {
+            let files = partition.maintenance().enforce_retention(Clock::steady_wall_ms());
+            manager.directories().delete_later(
+                manager.shared(),
+                partition.rules().file_delete_delay_ms(),
+                files,
+            );
+        }
+    });
+    every_on_disk(manager, tracker, stop, DELETION_CHECK_MS, |manager| {
+        for path in manager.delete_due() {
+            crate::directories::remove(&path);
+        }
+        manager.directories().measure_room();
+        manager.directories().clear_without_space();
+        manager.bring_back();
+    });
+    every_on_disk(manager, tracker, stop, SURPLUS_CHECK_MS, |manager| {
+        let now_ms = manager.shared().grant.now().ms;
+        for partition in manager.partitions() {
+            partition.maintenance().forget_surplus(now_ms);
+        }
+    });
+    cleaner::start(manager, tracker, stop);
+    moves::start(manager, tracker, stop);
+    tracker.spawn(backlog::run(Arc::clone(manager), stop.clone()));
+    tracker.spawn(checkpoint_cuts(Arc::clone(manager), stop.clone()));
+    tracker.spawn(flush_by_time(Arc::clone(manager), stop.clone()));
+    for log_dir in manager.directories().all() {
+        let (manager, log_dir, stop) = (Arc::clone(manager), Arc::clone(log_dir), stop.clone());
+        tracker.spawn(async move {
+            tokio::select! {
+                () = stop.cancelled() => {}
+                () = group_commit(manager, log_dir) => {}
+            }
+        });
+    }
+}
+
+/// Recovery points of logs that were cut are written soon: a crash would otherwise take what was appended there since for damage. The
+/// compaction would take it for old records.
+async fn checkpoint_cuts(manager: Arc<ReplicaManager>, stop: CancellationToken) {
+    loop {
+        tokio::select! {
+            () = stop.cancelled() => return,
+            () = manager.shared().log_was_cut.notified() => {}
+        }
+        let manager = Arc::clone(&manager);
+        let written = tokio::task::spawn_blocking(move || {
+            manager.checkpointer().lower_cleaner_offsets();
+            manager.checkpointer().write_recovery_points();
+        });
+        if let Err(error) = written.await {
+            tracing::error!(%error, "writing checkpoints failed unexpectedly");
+        }
+    }
+}
+
+/// `flush.ms`, and rest for logs that nobody appends to.
+async fn flush_by_time(manager: Arc<ReplicaManager>, stop: CancellationToken) {
+    let mut timer = timer(FLUSH_CHECK_MS);
+    let mut rounds = 0_u64;
+    loop {
+        tokio::select! {
+            () = stop.cancelled() => return,
+            _ = timer.tick() => {}
+        }
+        rounds += 1;
+        let manager = Arc::clone(&manager);
+        let round = tokio::task::spawn_blocking(move || {
+            let now_ms = Clock::wall_ms();
+            for partition in manager.partitions() {
+                partition.flusher().flush_if_due(now_ms);
+                if rounds.is_multiple_of(REST_CHECK_ROUNDS) {
+                    partition.maintenance().rest_if_idle();
+                }
+            }
+        });
+        if let Err(error) = round.await {
+            tracing::error!(%error, "flushing logs failed unexpectedly");
+        }
+    }
+}
+
+fn every(
+    manager: &Arc<ReplicaManager>,
+    tracker: &TaskTracker,
+    stop: &CancellationToken,
+    period_ms: u64,
+    work: fn(&ReplicaManager),
+) {
+    let (manager, stop) = (Arc::clone(manager), stop.clone());
+    tracker.spawn(async move {
+        let mut timer = timer(period_ms);
+        loop {
+            tokio::select! {
+                () = stop.cancelled() => return,
+                _ = timer.tick() => work(&manager),
+            }
+        }
+    });
+}
+
+fn every_on_disk(
+    manager: &Arc<ReplicaManager>,
+    tracker: &TaskTracker,
+    stop: &CancellationToken,
+    period_ms: u64,
+    work: fn(&ReplicaManager),
+) {
+    let (manager, stop) = (Arc::clone(manager), stop.clone());
+    tracker.spawn(async move {
+        let mut timer = timer(period_ms);
+        timer.tick().await; // The first one is due at once, and there is nothing to do yet.
+        loop {
+            tokio::select! {
+                () = stop.cancelled() => return,
+                _ = timer.tick() => {}
+            }
+            let manager = Arc::clone(&manager);
+            if let Err(error) = tokio::task::spawn_blocking(move || work(&manager)).await {
+                tracing::error!(%error, "background work on logs failed unexpectedly");
+            }
+        }
+    });
+}
+
+fn timer(period_ms: u64) -> tokio::time::Interval {
+    let mut timer = tokio::time::interval(Duration::from_millis(period_ms.max(1)));
+    timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    timer
+}
+
+/// Syncs what partitions of one directory with `flush.messages` have appended. A partition has one sync at a time, and the next one
+/// serves all appends that came meanwhile. No partition waits for the end of another one's sync, except for a turn.
+pub(super) async fn group_commit(manager: Arc<ReplicaManager>, log_dir: Arc<LogDir>) {
+    let (turns, mut syncs) = (Arc::new(DiskTurns::default()), JoinSet::new());
+    // The partitions in `syncs`, and whether they have asked again: their sync may have begun before that append.
+    let mut asked_again: HashMap<PartitionId, bool> = HashMap::new();
+    loop {
+        tokio::select! {
+            ids = log_dir.sync_queue.take() => {
+                for partition in ids.into_keys().filter_map(|id| manager.by_id(id)) {
+                    match asked_again.entry(partition.id()) {
+                        Entry::Occupied(mut syncing) => *syncing.get_mut() = true,
+                        Entry::Vacant(idle) => {
+                            idle.insert(false);
+                            syncs.spawn(sync_in_turn(Arc::clone(&turns), partition));
+                        }
+                    }
+                }
+            }
+            // The tasks cannot panic, and they are only cancelled when the runtime ends.
+            Some(Ok((id, is_over))) = syncs.join_next() => {
+                if asked_again.remove(&id) == Some(true) || !is_over {
+                    log_dir.sync_queue.put(id, ());
+                }
+            }
+        }
+    }
+}
+
+/// False: the disk was full, and it is time to try again.
+async fn sync_in_turn(turns: Arc<DiskTurns>, partition: Arc<Partition>) -> (PartitionId, bool) {
+    let id = partition.id();
+    let is_over = turns.run(id.topic_id, move || partition.flusher().sync()).await.unwrap_or_else(|error| {
+        tracing::error!(%error, "flushing a log to disk failed unexpectedly");
+        true
+    });
+    if !is_over {
+        tokio::time::sleep(Duration::from_millis(FULL_DISK_PAUSE_MS)).await;
+    }
+    (id, is_over)
+}
