@@ -114,10 +114,10 @@ fn compact_128_mib(bencher: Bencher) {
     };
     bencher.counter(BytesCount::new(128 * MIB)).with_inputs(inputs).bench_local_values(
         |(directory, mut log)| {
-            let plan = log.plan_compaction(None, 2_000).unwrap().unwrap();
+            let plan = log.compaction().plan(None, 2_000).unwrap().unwrap();
             let mut map = OffsetMap::with_budget(128 * MIB);
             let report =
-                compact(&plan, &mut map, &mut |_| true, &mut |group| log.swap_cleaned(group).map(drop))
+                compact(&plan, &mut map, &mut |_| true, &mut |group| log.compaction().swap(group).map(drop))
                     .unwrap();
             (directory, report)
         },

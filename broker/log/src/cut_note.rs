@@ -11,8 +11,6 @@ use ottla_files::Durability;
 
 use crate::error::LogError;
 use crate::fs;
-use crate::log::Log;
-use crate::segment::Segment;
 
 const NAME: &str = "recovery-point-cut";
 
@@ -31,39 +29,57 @@ pub(crate) fn remove(directory: &Path) -> Result<(), LogError> {
     fs::remove(&directory.join(NAME))
 }
 
-impl Log {
-    /// To be called before anything from an offset on is cut. On a full disk the log is cut without a note: it may be taken for
-    /// damaged after a crash, which costs a copy and loses nothing.
-    pub(crate) fn note_recovery_point(&mut self, offset: i64) -> Result<(), LogError> {
-        let on_disk = self.segments.get(self.segment_of(offset)).map_or(0, Segment::base_offset);
-        let on_disk = on_disk.min(offset).min(self.recovery_point).max(0);
-        let is_needed = self.recovery_point_told > on_disk && self.cut_note.is_none_or(|note| note > on_disk);
+/// The note of an open log.
+#[derive(Debug, Default)]
+pub(crate) struct CutNote {
+    /// What the note says; none: there is no note.
+    offset: Option<i64>,
+    /// Largest recovery point that was ever reported: a checkpoint may still contain it.
+    reported: i64,
+}
+
+impl CutNote {
+    /// What [`read`] has found, and the recovery point in the checkpoint.
+    pub(crate) fn new(offset: Option<i64>, checkpoint: i64) -> Self {
+        Self { offset, reported: checkpoint }
+    }
+
+    /// Whether the checkpoint may say that everything before an offset is on disk.
+    pub(crate) fn may_checkpoint_cover(&self, offset: i64) -> bool {
+        offset <= self.reported
+    }
+
+    /// To be called before a cut, with the offset up to which the log stays on disk. On a full disk the log is cut without a note: it may
+    /// be taken for damaged after a crash, which costs a copy and loses nothing.
+    pub(crate) fn write(&mut self, directory: &Path, on_disk: i64) -> Result<(), LogError> {
+        let is_needed = self.reported > on_disk && self.offset.is_none_or(|note| note > on_disk);
         if !is_needed {
             return Ok(());
         }
-        match fs::replace(&self.directory.join(NAME), format!("{on_disk}\n").as_bytes(), Durability::Synced) {
+        match fs::replace(&directory.join(NAME), format!("{on_disk}\n").as_bytes(), Durability::Synced) {
             Err(error) if error.is_passing() => Ok(()),
             written => {
                 written?;
-                self.cut_note = Some(on_disk);
+                self.offset = Some(on_disk);
                 Ok(())
             }
         }
     }
 
-    /// To be called when the recovery point has moved up.
-    pub(crate) fn forget_cut(&mut self) -> Result<(), LogError> {
-        if self.cut_note.is_some() && self.recovery_point >= self.recovery_point_told {
-            match remove(&self.directory) {
+    /// To be called when the recovery point has moved up. Returns whether that has removed the note.
+    pub(crate) fn advance(&mut self, directory: &Path, recovery_point: i64) -> Result<bool, LogError> {
+        let mut is_removed = false;
+        if self.offset.is_some() && recovery_point >= self.reported {
+            match remove(directory) {
                 // It says less than is true, which costs the next recovery time.
                 Err(error) if error.is_passing() => {}
                 removed => {
                     removed?;
-                    self.cut_note = None;
-                    self.name_changes.add();
+                    (self.offset, is_removed) = (None, true);
                 }
             }
         }
-        Ok(())
+        self.reported = self.reported.max(recovery_point);
+        Ok(is_removed)
     }
 }

@@ -106,6 +106,14 @@ impl EpochCache {
         self.write()
     }
 
+    /// Forgets the leader epochs of records that are gone. The file may wait for room: it is a cache, and the next flush writes it.
+    pub(crate) fn forget_before(&mut self, offset: i64) -> Result<(), LogError> {
+        match self.truncate_from_start(offset) {
+            Err(error) if error.is_passing() => Ok(()),
+            forgotten => forgotten,
+        }
+    }
+
     /// The epochs that began before an offset, with their first offsets.
     pub(crate) fn before(&self, offset: i64) -> Vec<(i32, i64)> {
         self.entries.iter().copied().filter(|(_, start)| *start < offset).collect()

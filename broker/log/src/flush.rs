@@ -1,12 +1,12 @@
 //! Syncs a log without blocking appends. One sync serves everybody who waits for it (group commit).
 //!
-//! [`Log::begin_flush`] collects what to sync, under the lock of the log. [`FlushTicket::sync`] syncs it without the lock.
-//! [`Log::finish_flush`] moves the recovery point, under the lock again. The next flush covers records that were appended in the
+//! [`crate::Log::begin_flush`] collects what to sync, under the lock of the log. [`FlushTicket::sync`] syncs it without the lock.
+//! [`crate::Log::finish_flush`] moves the recovery point, under the lock again. The next flush covers records that were appended in the
 //! meantime.
 //!
 //! A failed sync is final: the operating system may have dropped the data that it could not write, and a second sync would
 //! succeed without writing it. From then on, the log refuses everything. A file that could not even be opened is different:
-//! [`Log::flush`] leaves the log as it was, and can be called again.
+//! [`crate::Log::flush`] leaves the log as it was, and can be called again.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -14,12 +14,15 @@ use std::sync::{Arc, Weak};
 
 use ottla_files::Fault;
 
+use crate::cut_note::CutNote;
 use crate::directory;
+use crate::epoch_cache::EpochCache;
 use crate::error::LogError;
 use crate::fs;
 use crate::health::Health;
-use crate::log::{Log, SMALL_SEGMENT_BYTES};
+use crate::roll::SMALL_SEGMENT_BYTES;
 use crate::segment::Segment;
+use crate::segments::Segments;
 
 /// Counts changes that a flush has to sync. They count as synced only when that flush has finished: a second flush can overtake it, and
 /// must not move the recovery point without them.
@@ -90,6 +93,16 @@ impl FlushTicket {
         })
     }
 
+    /// Whether this is a flush of the log with that health.
+    pub(crate) fn is_of(&self, health: &Arc<Health>) -> bool {
+        Arc::ptr_eq(&self.health, health)
+    }
+
+    /// Makes the flush stop short of the recovery point that it could reach.
+    pub(crate) fn with_target(self, target: i64) -> Self {
+        Self { target, ..self }
+    }
+
     fn try_sync(&mut self) -> Result<(), Failure> {
         for (file, path) in &self.data {
             fs::sync(file, path).map_err(|error| Failure::Sync(self.fail(error)))?;
@@ -121,60 +134,24 @@ enum Failure {
     Sync(LogError),
 }
 
-impl Log {
-    /// Collects what is not on disk yet.
-    pub fn begin_flush(&mut self) -> Result<FlushTicket, LogError> {
-        self.check_usable()?;
-        // A new epoch's entry must be on disk before the recovery point passes the batches that say it too. The ticket syncs it: fetches
-        // wait for the lock, and one fetch serves the partitions of all users.
-        let epoch_changes = match self.epochs.prepare_sync() {
-            Err(error) if error.is_passing() => return Err(error),
-            prepared => self.fatal(prepared)?,
-        };
-        let mut ticket = FlushTicket {
-            target: self.end_offset,
-            cuts: self.cuts,
-            data: Vec::new(),
-            caches: std::mem::take(&mut self.unsynced_snapshots),
-            handed_over: None,
-            directory: None,
-            parent: None,
-            epoch_changes,
-            name_changes: None,
-            is_synced: false,
-            health: Arc::clone(&self.health),
-        };
-        if epoch_changes.is_some() {
-            ticket.caches.push(self.epochs.path());
-        }
-        if self.is_new {
-            ticket.caches.push(directory::topic_id_path(&self.directory));
-            ticket.parent = self.directory.parent().map(Path::to_owned);
-        }
-        if let Err(error) = self.collect_unsynced(&mut ticket) {
-            // They are to be synced all the same, when there is room again.
-            self.sync_caches_later(&mut ticket.caches);
-            return Err(error);
-        }
-        self.share_caches(&mut ticket);
-        // Records in a file whose name is on disk need only the sync of that file, which includes its length. A new segment syncs its own
-        // name. The other files may be new, and `name_changes` has the removals that a crash must not undo once later records count.
-        let name_changes = self.name_changes.unsynced();
-        if !ticket.caches.is_empty() || (!ticket.data.is_empty() && name_changes.is_some()) {
-            (ticket.directory, ticket.name_changes) = (Some(self.directory.to_path_buf()), name_changes);
-        }
-        self.unflushed_records = 0;
-        Ok(ticket)
-    }
+/// The files other than data files that need a sync. Unlike [`Changes`], they have no fixed names, so a ticket takes their names along.
+#[derive(Debug, Default)]
+struct UnsyncedCaches {
+    /// For the next flush.
+    waiting: Vec<PathBuf>,
+    /// Those that the unfinished flushes sync.
+    being_synced: Vec<Weak<Vec<PathBuf>>>,
+}
 
+impl UnsyncedCaches {
     /// A flush can overtake an earlier one, and must not move the recovery point past a snapshot or an aborted transaction that only the
     /// earlier one would have synced.
-    fn share_caches(&mut self, ticket: &mut FlushTicket) {
-        self.caches_being_synced.retain(|caches| caches.strong_count() > 0);
-        let earlier: Vec<_> = self.caches_being_synced.iter().filter_map(Weak::upgrade).collect();
+    fn share(&mut self, ticket: &mut FlushTicket) {
+        self.being_synced.retain(|caches| caches.strong_count() > 0);
+        let earlier: Vec<_> = self.being_synced.iter().filter_map(Weak::upgrade).collect();
         if !ticket.caches.is_empty() {
             let own = ticket.handed_over.insert(Arc::new(ticket.caches.clone()));
-            self.caches_being_synced.push(Arc::downgrade(own));
+            self.being_synced.push(Arc::downgrade(own));
         }
         if !earlier.is_empty() {
             ticket.caches.extend(earlier.iter().flat_map(|caches| caches.iter().cloned()));
@@ -183,22 +160,156 @@ impl Log {
         }
     }
 
-    /// The flush of a young log, which no setting has asked for. It leaves the recovery point where it is, so that recovery treats the
-    /// log like any other that was never flushed: a damaged end is a torn write, as in Kafka.
-    pub fn begin_first_flush(&mut self) -> Result<FlushTicket, LogError> {
-        let mut ticket = self.begin_flush()?;
-        ticket.target = self.recovery_point;
+    /// For the next flush: each once, however often it was tried.
+    fn take_back(&mut self, caches: &mut Vec<PathBuf>) {
+        self.waiting.append(caches);
+        self.waiting.sort_unstable();
+        self.waiting.dedup();
+    }
+}
+
+/// What of a log is on disk, and what the next flush has to sync.
+#[derive(Debug)]
+pub(crate) struct FlushState {
+    recovery_point: i64,
+    cut_note: CutNote,
+    /// Counts truncations: a flush that began before one says nothing of what was appended since.
+    cuts: u64,
+    unflushed_records: i64,
+    /// Created and not flushed since: not even the name of its directory is on disk.
+    is_new: bool,
+    /// Files were removed without a sync of the directory. If a crash brought back a snapshot from before a truncation, or an incomplete
+    /// segment, recovery would misread the records that were appended afterwards.
+    name_changes: Changes,
+    caches: UnsyncedCaches,
+}
+
+impl FlushState {
+    pub(crate) fn new(recovery_point: i64, cut_note: CutNote, is_new: bool) -> Self {
+        Self {
+            recovery_point,
+            cut_note,
+            cuts: 0,
+            unflushed_records: 0,
+            is_new,
+            name_changes: Changes::UNKNOWN,
+            caches: UnsyncedCaches::default(),
+        }
+    }
+
+    pub(crate) fn recovery_point(&self) -> i64 {
+        self.recovery_point
+    }
+
+    /// Where recovery after a crash would begin: at a segment. It builds the transaction indexes from there on again, so it cannot
+    /// use later snapshots.
+    pub(crate) fn recovery_floor(&self, segments: &Segments) -> i64 {
+        segments.base_offset_of(self.recovery_point)
+    }
+
+    pub(crate) fn is_new(&self) -> bool {
+        self.is_new
+    }
+
+    pub(crate) fn unflushed_records(&self) -> i64 {
+        self.unflushed_records
+    }
+
+    pub(crate) fn has_unsynced_segments(&self, segments: &Segments) -> bool {
+        let unsynced = segments.closed().iter().skip(segments.index_of(self.recovery_point));
+        unsynced.map(Segment::size).sum::<u64>() >= SMALL_SEGMENT_BYTES
+    }
+
+    /// Whether a segment can only begin at an offset after a flush. The checkpoint of the directory may still contain a recovery point
+    /// from before the log was truncated. Recovery begins at that segment, so everything before it must be on disk.
+    pub(crate) fn must_flush_before_roll(&self, offset: i64) -> bool {
+        self.recovery_point < offset && self.cut_note.may_checkpoint_cover(offset)
+    }
+
+    pub(crate) fn note_records(&mut self, count: i32) {
+        self.unflushed_records += i64::from(count);
+    }
+
+    /// A snapshot was written without a sync.
+    pub(crate) fn note_snapshot(&mut self, path: PathBuf) {
+        self.caches.waiting.push(path);
+    }
+
+    /// Files are removed without a sync of the directory.
+    pub(crate) fn note_removal(&mut self) {
+        self.name_changes.add();
+    }
+
+    /// To be called before anything from an offset on is cut. A flush that is under way has not synced what is appended then.
+    pub(crate) fn begin_cut(&mut self, segments: &Segments, offset: i64) -> Result<(), LogError> {
+        let on_disk = segments.base_offset_of(offset).min(offset).min(self.recovery_point).max(0);
+        self.cut_note.write(segments.directory(), on_disk)?;
+        self.cuts += 1;
+        self.name_changes.add();
+        Ok(())
+    }
+
+    /// To be called after the cut.
+    pub(crate) fn set_recovery_point(&mut self, offset: i64) {
+        self.recovery_point = offset;
+    }
+
+    /// Collects what is not on disk yet.
+    pub(crate) fn begin(
+        &mut self,
+        segments: &mut Segments,
+        epochs: &mut EpochCache,
+        health: &Arc<Health>,
+    ) -> Result<FlushTicket, LogError> {
+        health.check(segments.directory())?;
+        // A new epoch's entry must be on disk before the recovery point passes the batches that say it too. The ticket syncs it: fetches
+        // wait for the lock, and one fetch serves the partitions of all users.
+        let epoch_changes = match epochs.prepare_sync() {
+            Err(error) if error.is_passing() => return Err(error),
+            prepared => health.fatal(prepared)?,
+        };
+        let mut ticket = FlushTicket {
+            target: segments.end_offset(),
+            cuts: self.cuts,
+            data: Vec::new(),
+            caches: std::mem::take(&mut self.caches.waiting),
+            handed_over: None,
+            directory: None,
+            parent: None,
+            epoch_changes,
+            name_changes: None,
+            is_synced: false,
+            health: Arc::clone(health),
+        };
+        if epoch_changes.is_some() {
+            ticket.caches.push(epochs.path());
+        }
+        if self.is_new {
+            ticket.caches.push(directory::topic_id_path(segments.directory()));
+            ticket.parent = segments.directory().parent().map(Path::to_owned);
+        }
+        if let Err(error) = self.collect_unsynced(segments, &mut ticket) {
+            // They are to be synced all the same, when there is room again.
+            self.caches.take_back(&mut ticket.caches);
+            return Err(error);
+        }
+        self.caches.share(&mut ticket);
+        // Records in a file whose name is on disk need only the sync of that file, which includes its length. A new segment syncs its own
+        // name. The other files may be new, and `name_changes` has the removals that a crash must not undo once later records count.
+        let name_changes = self.name_changes.unsynced();
+        if !ticket.caches.is_empty() || (!ticket.data.is_empty() && name_changes.is_some()) {
+            (ticket.directory, ticket.name_changes) =
+                (Some(segments.directory().to_path_buf()), name_changes);
+        }
+        self.unflushed_records = 0;
         Ok(ticket)
     }
 
     /// Files that were written to since the recovery point.
-    fn collect_unsynced(&mut self, ticket: &mut FlushTicket) -> Result<(), LogError> {
-        if self.recovery_point < self.end_offset {
-            let from = self
-                .segments
-                .partition_point(|segment| segment.base_offset() <= self.recovery_point)
-                .saturating_sub(1);
-            for segment in &mut self.segments[from..] {
+    fn collect_unsynced(&self, segments: &mut Segments, ticket: &mut FlushTicket) -> Result<(), LogError> {
+        if self.recovery_point < segments.end_offset() {
+            let from = segments.index_of(self.recovery_point);
+            for segment in &mut segments.all_mut()[from..] {
                 ticket.data.push((segment.file()?, segment.path()));
                 segment.caches_to_sync(&mut ticket.caches)?;
             }
@@ -206,52 +317,40 @@ impl Log {
         Ok(())
     }
 
-    /// Whether a flush is worth its cost, although no setting asks for it: recovery would have to read all these closed segments,
-    /// and the snapshots from before them have to stay.
-    pub fn has_unsynced_segments(&self) -> bool {
-        let closed = &self.segments[..self.segments.len().saturating_sub(1)];
-        let unsynced = closed.iter().skip(self.segment_of(self.recovery_point));
-        unsynced.map(Segment::size).sum::<u64>() >= SMALL_SEGMENT_BYTES
-    }
-
-    /// Records that were appended since the last flush began.
-    pub fn unflushed_records(&self) -> i64 {
-        self.unflushed_records
-    }
-
-    /// Whether a flush was begun with this log, and not with one that was here before it.
-    pub fn has_begun(&self, ticket: &FlushTicket) -> bool {
-        Arc::ptr_eq(&ticket.health, &self.health)
-    }
-
-    /// Takes note of a flush that has succeeded; gives the offset up to which everything is on disk.
-    pub fn finish_flush(&mut self, ticket: FlushTicket) -> Result<i64, LogError> {
-        self.check_usable()?;
-        if !self.has_begun(&ticket) {
-            return Ok(self.recovery_point);
-        }
+    /// Takes note of a flush of this log; gives the recovery point.
+    pub(crate) fn finish(
+        &mut self,
+        ticket: &FlushTicket,
+        directory: &Path,
+        epochs: &mut EpochCache,
+    ) -> Result<i64, LogError> {
         if ticket.is_synced {
             self.is_new = false;
-            self.epochs.changes.synced(ticket.epoch_changes);
+            epochs.changes.synced(ticket.epoch_changes);
             self.name_changes.synced(ticket.name_changes);
         }
         if ticket.is_synced && ticket.cuts == self.cuts {
             self.recovery_point = self.recovery_point.max(ticket.target);
-            let forgotten = self.forget_cut();
-            self.fatal(forgotten)?;
-            self.recovery_point_told = self.recovery_point_told.max(self.recovery_point);
+            if ticket.health.fatal(self.cut_note.advance(directory, self.recovery_point))? {
+                self.name_changes.add();
+            }
         }
         Ok(self.recovery_point)
     }
 
-    /// Syncs what is not on disk yet; gives the offset up to which everything is.
-    pub fn flush(&mut self) -> Result<i64, LogError> {
+    /// Begins a flush and syncs it. If a file cannot be opened for now, the next flush takes over.
+    pub(crate) fn sync_now(
+        &mut self,
+        segments: &mut Segments,
+        epochs: &mut EpochCache,
+        health: &Arc<Health>,
+    ) -> Result<FlushTicket, LogError> {
         let unflushed_records = self.unflushed_records;
-        let mut ticket = self.begin_flush()?;
+        let mut ticket = self.begin(segments, epochs, health)?;
         match ticket.try_sync() {
-            Ok(()) => self.finish_flush(ticket),
+            Ok(()) => Ok(ticket),
             Err(Failure::Open(error)) if error.is_passing() => {
-                self.sync_caches_later(&mut ticket.caches);
+                self.caches.take_back(&mut ticket.caches);
                 self.unflushed_records = unflushed_records;
                 Err(error)
             }
@@ -260,116 +359,19 @@ impl Log {
         }
     }
 
-    /// Each once, however often it was tried.
-    fn sync_caches_later(&mut self, caches: &mut Vec<PathBuf>) {
-        self.unsynced_snapshots.append(caches);
-        self.unsynced_snapshots.sort_unstable();
-        self.unsynced_snapshots.dedup();
-    }
-
-    /// After an error that leaves the log in an unknown state, it can only be reopened. Returns the result.
-    pub(crate) fn fatal<T>(&mut self, result: Result<T, LogError>) -> Result<T, LogError> {
-        if let Err(error) = &result {
-            self.health.fail(error.fault().unwrap_or(Fault::File));
+    /// The log's directory has another name.
+    pub(crate) fn move_to(&mut self, to: &Path) {
+        for path in &mut self.caches.waiting {
+            if let Some(name) = path.file_name() {
+                *path = to.join(name);
+            }
         }
-        result
     }
 
-    /// As [`Self::fatal`], where the error itself may be one that passes.
-    pub(crate) fn cut_short<T>(&mut self, result: Result<T, LogError>, what: &str) -> Result<T, LogError> {
-        self.fatal(result).map_err(|error| LogError::Unusable {
-            path: self.directory.to_path_buf(),
-            reason: format!("{what}: {error}"),
-            fault: error.fault().unwrap_or(Fault::File),
-        })
-    }
-
-    /// Whether the log can continue. If not, it can only be reopened.
-    pub fn is_usable(&self) -> bool {
-        self.health.fault().is_none()
-    }
-
-    pub(crate) fn check_usable(&self) -> Result<(), LogError> {
-        let Some(fault) = self.health.fault() else { return Ok(()) };
-        let (path, reason) =
-            (self.directory.to_path_buf(), "an earlier change or sync has failed".to_owned());
-        Err(LogError::Unusable { path, reason, fault })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use bytes::BytesMut;
-    use ottla_wire::records::{BatchBuilder, BatchOptions};
-    use uuid::Uuid;
-
-    use crate::config::LogConfig;
-    use crate::fs::faults::{Made, Watcher, unwatch, watch};
-    use crate::log::Log;
-
-    fn append(log: &mut Log, leader_epoch: i32) {
-        let mut builder = BatchBuilder::new(BatchOptions::default());
-        builder.add(5, None, Some(b"value"), &[]).unwrap();
-        log.append_as_leader(&mut BytesMut::from(&builder.finish().unwrap()[..]), leader_epoch, 5).unwrap();
-    }
-
-    fn flushed_log(directory: &tempfile::TempDir) -> Log {
-        let mut log =
-            Log::create(&directory.path().join("t-0"), Uuid::nil(), LogConfig::default(), 0).unwrap();
-        append(&mut log, 0);
-        log.flush().unwrap();
-        log
-    }
-
-    /// The names of the files and directories that some work syncs.
-    fn synced_by<T>(work: impl FnOnce() -> T) -> Vec<String> {
-        watch(Watcher::default());
-        work();
-        let name = |change| match change {
-            Made::Sync(path) | Made::SyncDirectory(path) => Some(path.file_name()?.to_str()?.to_owned()),
-            _ => None,
-        };
-        unwatch().made.into_iter().filter_map(name).collect()
-    }
-
-    const DATA: &str = "00000000000000000000.log";
-
-    #[test]
-    fn a_flush_syncs_the_directory_only_if_names_may_have_changed() {
-        let directory = tempfile::tempdir().unwrap();
-        let mut log = flushed_log(&directory);
-        let next_flush = |log: &mut Log| {
-            append(log, 0);
-            synced_by(|| log.flush().unwrap())
-        };
-        assert_eq!(next_flush(&mut log), [DATA]);
-        log.truncate_to(1).unwrap();
-        assert_eq!(next_flush(&mut log), [DATA, "t-0"]);
-        assert_eq!(next_flush(&mut log), [DATA, "t-0"], "the last flush has removed the note of the cut");
-        assert_eq!(next_flush(&mut log), [DATA]);
-    }
-
-    #[test]
-    fn a_new_epoch_is_synced_without_the_lock_and_also_by_a_flush_that_overtakes() {
-        let directory = tempfile::tempdir().unwrap();
-        let mut log = flushed_log(&directory);
-        append(&mut log, 1);
-        assert!(synced_by(|| log.begin_flush().unwrap()).is_empty());
-        assert_eq!(synced_by(|| log.flush().unwrap()), [DATA, "leader-epoch-checkpoint", "t-0"]);
-        assert!(log.begin_flush().unwrap().is_empty());
-    }
-
-    #[test]
-    fn a_flush_that_overtakes_syncs_the_snapshots_of_the_earlier_one() {
-        let directory = tempfile::tempdir().unwrap();
-        let mut log = flushed_log(&directory);
-        let snapshot = directory.path().join("t-0/00000000000000000001.snapshot");
-        std::fs::write(&snapshot, b"").unwrap();
-        log.unsynced_snapshots.push(snapshot);
-        let earlier = log.begin_flush().unwrap();
-        append(&mut log, 0);
-        assert_eq!(synced_by(|| log.flush().unwrap()), [DATA, "00000000000000000001.snapshot", "t-0"]);
-        drop(earlier);
-        assert!(log.begin_flush().unwrap().is_empty());
+    /// Frees the memory that is not in use.
+    pub(crate) fn rest(&mut self) {
+        self.caches.waiting.shrink_to_fit();
+        self.caches.being_synced.retain(|caches| caches.strong_count() > 0);
+        self.caches.being_synced.shrink_to_fit();
     }
 }

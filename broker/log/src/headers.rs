@@ -153,8 +153,9 @@ pub(crate) mod tests {
             let slice = log.read(900, 60_000, 4_700, true).unwrap();
             assert_eq!((slice.position, slice.length), (900 * 68, 60_000 / 68 * 68));
         });
-        let (search, _) =
-            reads(|| assert_eq!(log.find_time(TimeQuery::AtOrAfter(900)).unwrap().unwrap().offset, 900));
+        let (search, _) = reads(|| {
+            assert_eq!(log.segments().find_time(TimeQuery::AtOrAfter(900)).unwrap().unwrap().offset, 900);
+        });
         let (truncation, _) = reads(|| log.truncate_to(4_700).unwrap());
         assert!(fetch < 50 && search < 50 && truncation < 50, "{fetch}, {search}, {truncation}");
     }
@@ -162,7 +163,7 @@ pub(crate) mod tests {
     #[test]
     fn of_large_batches_and_of_the_first_one_only_the_headers_are_read() {
         let (log, _directory) = filled([0, 0, 0, 2_000, 2_000, 2_000, 2_000]);
-        let segment = &log.segments[0];
+        let segment = &log.segments.all()[0];
         assert_eq!(reads(|| assert!(segment.find(0).unwrap().is_some())), (1, HEADER_BYTES));
         let (file, (_, position)) = (segment.file().unwrap(), segment.find(3).unwrap().unwrap());
         let mut headers = Headers::new(&file, position);
@@ -173,7 +174,7 @@ pub(crate) mod tests {
     fn a_walk_gives_every_batch_whatever_their_sizes() {
         let (mut log, _directory) =
             filled((0..1_000).map(|n| if n % 97 == 96 { 70_000 } else { n * 37 % 1_100 }));
-        let segment = &mut log.segments[0];
+        let segment = &mut log.segments.all_mut()[0];
         let file = segment.file().unwrap();
         let mut headers = Headers::new(&file, 0);
         for offset in 0..1_000 {

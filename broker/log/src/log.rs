@@ -1,119 +1,57 @@
-//! The log of a partition: a list of segments. New records go into the last one.
+//! The log of a partition. [`Log`] holds the parts that make it up, and calls them in the right order.
+
+mod append;
+mod flush;
+mod remove;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use bytes::{Bytes, BytesMut};
-use ottla_wire::records::{
-    BatchError, BatchHeader, BatchSlices, ControlRecord, EndTransaction, set_base_offset,
-    set_partition_leader_epoch, verify_crc,
-};
+use ottla_files::Durability;
 use uuid::Uuid;
 
-use crate::compaction::Running;
+pub use self::append::AppendInfo;
+use crate::compaction::{Cleanable, Compaction, CompactionState};
 use crate::config::LogConfig;
+use crate::cut_note::CutNote;
 use crate::epoch_cache::EpochCache;
 use crate::error::LogError;
-use crate::flush::Changes;
+use crate::flush::FlushState;
 use crate::health::Health;
-use crate::producer_state::{ProducerState, Verdict};
-use crate::remembered::{Remembered, SharedLimit};
+use crate::producer_state::ProducerState;
+use crate::read::ReadSlice;
+use crate::recovery::{self, LoadProgress, LoadReport, Loaded, OpenOptions};
+use crate::roll::RollPolicy;
 use crate::segment::Segment;
+use crate::segments::Segments;
+use crate::snapshots::Snapshots;
+use crate::tiering::Past;
 use crate::{directory, fs, snapshot};
-
-/// How many snapshots of the producer state to keep. Kafka keeps one for each segment; recovery only needs the latest ones.
-const SNAPSHOTS_KEPT: usize = 10;
-/// A snapshot of this size costs no more than the other files of a segment, so every new segment can have one.
-const SMALL_SNAPSHOT_BYTES: u64 = 4096;
-
-/// With fewer segments than this, a log starts a new one as soon as `segment.ms` or `segment.index.bytes` asks for it.
-const SMALL_SEGMENTS_MAX: usize = 1_000;
-/// If all logs together have many segments, that number is lower for the logs that have the most.
-static SEGMENTS: SharedLimit = SharedLimit::new(250_000, SMALL_SEGMENTS_MAX - 1);
-/// With more segments, a log waits until the last one has this size, the smallest value of `segment.bytes`. Every segment takes
-/// several files, and otherwise clients could have one for each batch.
-pub(crate) const SMALL_SEGMENT_BYTES: u64 = 1 << 20;
 
 /// How many logs this process has opened.
 static LOGS: AtomicU64 = AtomicU64::new(0);
 /// So many changes that [`Log::generation`] counts are never made of one log.
 const GENERATION_BITS: u32 = 32;
 
-/// What an append did.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct AppendInfo {
-    /// Offset of the first record.
-    pub first_offset: i64,
-    /// Offset of the last record.
-    pub last_offset: i64,
-    /// The log already has the batch at these offsets; nothing was written.
-    pub is_duplicate: bool,
-}
-
-/// Whether an append begins a new segment, which waits for the disk.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Roll {
-    /// The records go into the active segment.
-    No,
-    /// `segment.ms` or `segment.index.bytes` asks for it, but the active segment is still small.
-    Early,
-    /// The active segment is full, or old and not small.
-    Needed,
-}
-
 /// The log of one partition. Only one writer at a time; the owner makes sure of that.
 #[derive(Debug)]
 pub struct Log {
-    /// Every file of the log shares it.
-    pub(crate) directory: Arc<Path>,
     /// All partitions of the topic share them.
-    pub(crate) config: Arc<LogConfig>,
-    /// Sorted by base offset and never empty; the last segment is active.
-    pub(crate) segments: Vec<Segment>,
-    /// Their number at the last append or rest.
-    counted_segments: Remembered,
-    is_early_roll_put_off: bool,
-    /// How many of the segments are in the list of segments, beginning with the first.
-    pub(crate) listed: usize,
-    /// The list was removed, and after a crash it could be there again.
-    pub(crate) may_list_return: bool,
-    pub(crate) epochs: EpochCache,
-    pub(crate) producers: ProducerState,
-    pub(crate) log_start_offset: i64,
-    pub(crate) end_offset: i64,
-    pub(crate) recovery_point: i64,
-    pub(crate) high_watermark: i64,
-    /// How much earlier than `segment.ms` this log starts a new segment.
-    pub(crate) jitter_ms: i64,
-    pub(crate) unflushed_records: i64,
-    /// Created and not flushed since: not even the name of its directory is on disk.
-    pub(crate) is_new: bool,
-    /// Files were removed without a sync of the directory. If a crash brought back a snapshot from before a truncation, or an incomplete
-    /// segment, recovery would misread the records that were appended afterwards.
-    pub(crate) name_changes: Changes,
-    /// Written since the last flush.
-    pub(crate) unsynced_snapshots: Vec<PathBuf>,
-    /// The files other than data files that the unfinished flushes sync.
-    pub(crate) caches_being_synced: Vec<std::sync::Weak<Vec<PathBuf>>>,
-    /// Offsets of the snapshots of producers, sorted.
-    pub(crate) snapshots: Vec<i64>,
-    /// Bytes of the batches after the latest snapshot.
-    pub(crate) bytes_since_snapshot: u64,
-    /// Largest recovery point that was ever reported: a checkpoint may still contain it.
-    pub(crate) recovery_point_told: i64,
-    /// What the note of a cut says; none: there is no note.
-    pub(crate) cut_note: Option<i64>,
-    /// Counts truncations: a flush that began before one says nothing of what was appended since.
-    pub(crate) cuts: u64,
+    config: Arc<LogConfig>,
+    pub(crate) segments: Segments,
+    pub(crate) rolls: RollPolicy,
+    epochs: EpochCache,
+    producers: ProducerState,
+    snapshots: Snapshots,
+    flushes: FlushState,
+    high_watermark: i64,
     /// A sync failed, or a change of several files was cut short: what the disk holds is not known any more.
-    pub(crate) health: Arc<Health>,
+    health: Arc<Health>,
     /// Counts truncations and moves of the log's start: a compaction that began before one does not count. No two logs of a
     /// process begin with the same number.
-    pub(crate) generation: u64,
-    /// Since the log was opened, compaction has not processed records from this offset on.
-    pub(crate) first_dirty_max: i64,
-    pub(crate) compaction: Running,
+    generation: u64,
+    compaction: CompactionState,
 }
 
 impl Log {
@@ -142,88 +80,92 @@ impl Log {
         // With many partitions, most of them are not written at the same time.
         segment.rest()?;
         let (epochs, _) = EpochCache::open(&path);
-        let mut log = Self::assemble(&path, config, vec![segment], epochs, ProducerState::default());
-        log.is_new = true;
-        // A checkpoint may still have the progress in another log of this name.
-        log.first_dirty_max = 0;
-        Ok(log)
+        let segments = Segments::new(path, vec![segment], 0, 0);
+        Ok(Self::assemble(
+            config,
+            Loaded::new(segments, epochs, FlushState::new(0, CutNote::default(), true)),
+        ))
     }
 
-    pub(crate) fn assemble(
-        directory: &Arc<Path>,
-        config: Arc<LogConfig>,
-        segments: Vec<Segment>,
-        epochs: EpochCache,
-        producers: ProducerState,
-    ) -> Self {
-        let jitter_ms = jitter(directory, config.segment_jitter_ms);
+    /// Opens a log that is there.
+    pub fn open(
+        directory: &Path,
+        config: impl Into<Arc<LogConfig>>,
+        options: OpenOptions,
+    ) -> Result<(Self, LoadReport), LogError> {
+        Self::open_with_progress(directory, config, options, &LoadProgress::default())
+    }
+
+    /// As [`Self::open`]; somebody watches.
+    pub fn open_with_progress(
+        directory: &Path,
+        config: impl Into<Arc<LogConfig>>,
+        options: OpenOptions,
+        progress: &LoadProgress,
+    ) -> Result<(Self, LoadReport), LogError> {
+        let (loaded, report) = recovery::load(&Arc::from(directory), options, progress)?;
+        let mut log = Self::assemble(config.into(), loaded);
+        // Most partitions of many are not written to at once.
+        log.rest()?;
+        Ok((log, report))
+    }
+
+    fn assemble(config: Arc<LogConfig>, loaded: Loaded) -> Self {
+        let Loaded { segments, epochs, producers, snapshots, flushes, high_watermark } = loaded;
         Self {
-            directory: Arc::clone(directory),
+            rolls: RollPolicy::new(segments.directory(), &config),
+            // Passes may have seen records that are lost now, or those of another log of this name. Others will have their offsets.
+            compaction: CompactionState::new(segments.end_offset()),
             config,
             segments,
-            counted_segments: Remembered::new(&SEGMENTS),
-            is_early_roll_put_off: false,
-            listed: 0,
-            may_list_return: false,
             epochs,
             producers,
-            log_start_offset: 0,
-            end_offset: 0,
-            recovery_point: 0,
-            high_watermark: 0,
-            jitter_ms,
-            unflushed_records: 0,
-            is_new: false,
-            name_changes: Changes::UNKNOWN,
-            unsynced_snapshots: Vec::new(),
-            caches_being_synced: Vec::new(),
-            snapshots: Vec::new(),
-            bytes_since_snapshot: 0,
-            recovery_point_told: 0,
-            cut_note: None,
-            cuts: 0,
+            snapshots,
+            flushes,
+            high_watermark,
             health: Arc::default(),
             generation: LOGS.fetch_add(1, Ordering::Relaxed) << GENERATION_BITS,
-            first_dirty_max: i64::MAX,
-            compaction: Running::default(),
         }
     }
 
     // --- what it is ---
 
+    /// The segments, for searches other than [`Self::read`].
+    pub fn segments(&self) -> &Segments {
+        &self.segments
+    }
+
     /// First offset.
     pub fn log_start_offset(&self) -> i64 {
-        self.log_start_offset
+        self.segments.log_start_offset()
     }
 
     /// Next offset.
     pub fn end_offset(&self) -> i64 {
-        self.end_offset
-    }
-
-    /// Everything before this offset is on disk. It goes back when the log is truncated.
-    pub fn recovery_point(&self) -> i64 {
-        self.recovery_point
-    }
-
-    /// Whether it has records and was never synced: not even its directory's name may be on disk.
-    pub fn is_young(&self) -> bool {
-        self.is_new && self.end_offset > 0
-    }
-
-    /// Whether the next append has to open its files first, as after [`Self::rest`].
-    pub fn is_resting(&self) -> bool {
-        self.segments.last().is_some_and(|active| !active.offsets.is_in_memory())
+        self.segments.end_offset()
     }
 
     /// Bytes of all segments.
     pub fn size_bytes(&self) -> u64 {
-        self.segments.iter().map(Segment::size).sum()
+        self.segments.size_bytes()
     }
 
     /// Directory of the log.
     pub fn directory(&self) -> &Path {
-        &self.directory
+        self.segments.directory()
+    }
+
+    /// Batches from the one that holds `offset` on, whole ones, at most `bytes_max` bytes, all of them before `until`
+    /// (the log's end, the high watermark, the last stable offset: always between two batches). The first batch may be
+    /// larger if `at_least_one`.
+    pub fn read(
+        &self,
+        offset: i64,
+        bytes_max: usize,
+        until: i64,
+        at_least_one: bool,
+    ) -> Result<ReadSlice, LogError> {
+        self.segments.read(offset, bytes_max, until, at_least_one)
     }
 
     /// Counts truncations and changes of the log's start: records that were read before one may no longer exist.
@@ -231,9 +173,9 @@ impl Log {
         self.generation
     }
 
-    /// Whether compaction processes this log.
-    pub fn is_being_compacted(&self) -> bool {
-        self.compaction.is_under_way()
+    /// Whether the log can continue. If not, it can only be reopened.
+    pub fn is_usable(&self) -> bool {
+        self.health.fault().is_none()
     }
 
     /// Settings of the log.
@@ -243,9 +185,8 @@ impl Log {
 
     /// Changes the settings from the next append on.
     pub fn set_config(&mut self, config: impl Into<Arc<LogConfig>>) {
-        let config = config.into();
-        self.jitter_ms = jitter(&self.directory, config.segment_jitter_ms);
-        self.config = config;
+        self.config = config.into();
+        self.rolls.configure(self.segments.directory(), &self.config);
     }
 
     /// What the log knows about producers.
@@ -287,18 +228,18 @@ impl Log {
     /// Whether every record of another log of the same partition is in this one. A record is known by its offset and leader epoch, and
     /// so is everything before it.
     pub fn has_all_of(&self, other: &Self) -> bool {
-        let last = other.end_offset - 1;
+        let last = other.end_offset() - 1;
         let is_in_both = || {
-            self.log_start_offset <= last
-                && last < self.end_offset
+            self.log_start_offset() <= last
+                && last < self.end_offset()
                 && self.epoch_for_offset(last) == other.epoch_for_offset(last)
         };
-        other.end_offset <= other.log_start_offset || is_in_both()
+        other.end_offset() <= other.log_start_offset() || is_in_both()
     }
 
     /// The epochs that began before the end of the log, each with its first offset, in order.
     pub fn epoch_starts(&self) -> Vec<(i32, i64)> {
-        self.epochs.before(self.end_offset)
+        self.epochs.before(self.end_offset())
     }
 
     /// Epoch of an offset.
@@ -308,7 +249,7 @@ impl Log {
 
     /// Largest epoch that is not larger than the given one, and its end.
     pub fn end_offset_for_epoch(&self, epoch: i32) -> Option<(i32, i64)> {
-        self.epochs.end_offset(epoch, self.end_offset)
+        self.epochs.end_offset(epoch, self.end_offset())
     }
 
     /// Start of the first epoch after the given one that has records in this log.
@@ -316,377 +257,109 @@ impl Log {
         self.epochs.start_of_next(epoch)
     }
 
-    // --- append ---
+    // --- tiered storage ---
 
-    /// Appends validated batches as the leader, and writes offsets and leader epoch into them.
-    pub fn append_as_leader(
-        &mut self,
-        records: &mut BytesMut,
-        leader_epoch: i32,
-        now_ms: i64,
-    ) -> Result<AppendInfo, LogError> {
-        let mut headers = Vec::with_capacity(1);
-        let mut position = 0;
-        let mut offset = self.end_offset;
-        while position < records.len() {
-            let batch = &mut records[position..];
-            let mut header = BatchHeader::parse_whole(batch)
-                .map_err(|error| LogError::Malformed { position, reason: error.to_string() })?;
-            if let Verdict::Duplicate(known) = self.producers.check(&header)? {
-                return Ok(AppendInfo {
-                    first_offset: known.first_offset(),
-                    last_offset: known.last_offset,
-                    is_duplicate: true,
-                });
-            }
-            set_base_offset(batch, offset);
-            set_partition_leader_epoch(batch, leader_epoch);
-            header.base_offset = offset;
-            header.partition_leader_epoch = leader_epoch;
-            offset = header.next_offset();
-            headers.push((header, position));
-            position += header.total_length();
-        }
-        // Only here: a follower must take what the leader has, even if `segment.bytes` is smaller by now.
-        if records.len() > self.config.segment_bytes {
-            return Err(LogError::TooLarge { bytes: records.len(), limit: self.config.segment_bytes });
-        }
-        self.append(records, &headers, now_ms)
+    /// What a log has to know about the records before an offset if it does not have them.
+    pub fn past_at(&mut self, offset: i64) -> Result<Past, LogError> {
+        let producers = snapshot::encode(&self.snapshots.producers_at(&self.segments, offset)?);
+        let producers = producers.map_err(|reason| LogError::corrupt(self.directory(), 0, reason))?;
+        Ok(Past { producers: producers.into(), epochs: self.epochs.before(offset) })
     }
 
-    /// Appends batches that a leader has ordered. They must continue this log in offsets and leader epochs. Batches
-    /// of a later epoch did not come from this leader, so they and everything after them are left out.
-    pub fn append_as_follower(&mut self, records: &Bytes, leader_epoch: i32) -> Result<AppendInfo, LogError> {
-        self.begin_with(records)?;
-        let mut headers = Vec::new();
-        let mut slices = BatchSlices::new(records);
-        let mut next = self.end_offset;
-        let mut epoch = self.epochs.epoch_for_offset(next - 1).unwrap_or(-1);
-        let mut whole = 0;
-        loop {
-            let position = slices.position();
-            let Some(batch) = slices.next() else { break };
-            let malformed = |error: BatchError| LogError::Malformed { position, reason: error.to_string() };
-            let (header, bytes) = batch.map_err(malformed)?;
-            // A byte may have changed on the network or on the leader's disk: do not store it here too.
-            verify_crc(bytes).map_err(malformed)?;
-            if header.base_offset < next || header.last_offset_delta < 0 {
-                return Err(LogError::NotContiguous { expected: next, found: header.base_offset });
-            }
-            if header.partition_leader_epoch < epoch {
-                return Err(LogError::EpochWentBack { last: epoch, found: header.partition_leader_epoch });
-            }
-            if header.partition_leader_epoch > leader_epoch && leader_epoch >= 0 {
-                break;
-            }
-            next = header.next_offset();
-            epoch = header.partition_leader_epoch;
-            whole = position + bytes.len();
-            headers.push((header, position));
-        }
-        if self.epochs.latest() > Some(epoch) && !headers.is_empty() {
-            // An epoch that this log began as leader without writing anything.
-            self.epochs.truncate_from_end(self.end_offset)?;
-        }
-        let now_ms = headers.first().map_or(0, |(header, _)| header.max_timestamp);
-        self.append(&records[..whole], &headers, now_ms)
+    /// Deletes all records and starts again at an offset, with what [`Self::past_at`] gave for that offset.
+    pub fn start_after(&mut self, past: &Past, offset: i64) -> Result<(), LogError> {
+        self.truncate_fully_and_start_at(offset)?;
+        self.epochs.replace(&past.epochs)?;
+        // Nothing here could build it again.
+        fs::replace(&snapshot::path(self.directory(), offset), &past.producers, Durability::Synced)?;
+        self.snapshots.rebuild_producers(&mut self.producers, &mut self.segments, offset)
     }
 
-    /// DeleteRecords can leave the start of the leader's log inside a batch. A follower that begins there gets the whole batch, so its empty
-    /// log begins with it. Then the follower takes over the leader's log start.
-    fn begin_with(&mut self, records: &[u8]) -> Result<(), LogError> {
-        if self.size_bytes() > 0 {
-            return Ok(());
-        }
-        let Ok(first) = BatchHeader::parse(records) else { return Ok(()) };
-        if first.base_offset < self.end_offset && self.end_offset <= first.last_offset() {
-            self.truncate_fully_and_start_at(first.base_offset)?;
-        }
-        Ok(())
+    /// Takes over the leader epochs of the log that this one is a copy of.
+    pub fn copy_epochs(&mut self, original: &Self) -> Result<(), LogError> {
+        self.epochs.replace(&original.epochs.before(self.end_offset()))
     }
 
-    fn append(
-        &mut self,
-        bytes: &[u8],
-        headers: &[(BatchHeader, usize)],
-        now_ms: i64,
-    ) -> Result<AppendInfo, LogError> {
-        let (Some((first, _)), Some((last, _))) = (headers.first(), headers.last()) else {
-            return Ok(AppendInfo {
-                first_offset: self.end_offset,
-                last_offset: self.end_offset - 1,
-                is_duplicate: false,
-            });
-        };
-        self.check_usable()?;
-        self.counted_segments.set(self.segments.len());
-        self.segments.last_mut().map_or(Ok(()), Segment::activate)?;
-        let record_ms = headers.iter().map(|(header, _)| header.max_timestamp).max().unwrap_or(now_ms);
-        let is_put_off = std::mem::take(&mut self.is_early_roll_put_off);
-        let roll = self.roll_before(bytes.len(), last.last_offset(), record_ms);
-        if roll == Roll::Needed || (roll == Roll::Early && !is_put_off) {
-            // Use the end of the log, even if the first record has a higher offset because compaction removed those
-            // before it. A segment ends where the next one begins, and recovery uses that to notice missing data.
-            // The exception is a gap that is too large for one segment.
-            let is_far = last.last_offset() - self.end_offset > i64::from(i32::MAX);
-            self.roll_at(if is_far { first.base_offset } else { self.end_offset })?;
-        }
-        let interval_bytes = self.config.index_interval_bytes;
-        let Some(active) = self.segments.last_mut() else {
-            return Err(LogError::corrupt(&self.directory, 0, "the log has no segments"));
-        };
-        let position = active.write(bytes)?;
-        let epochs_before = self.epochs.len();
-        if let Err(error) = self.note_append(bytes, headers, position, interval_bytes) {
-            self.undo_append(position, first.base_offset, epochs_before)?;
-            return Err(error);
-        }
-        self.end_offset = last.next_offset();
-        self.bytes_since_snapshot += bytes.len() as u64;
-        Ok(AppendInfo {
-            first_offset: first.base_offset,
-            last_offset: last.last_offset(),
-            is_duplicate: false,
-        })
+    // --- compaction ---
+
+    /// Whether compaction processes this log.
+    pub fn is_being_compacted(&self) -> bool {
+        self.compaction.is_under_way()
     }
 
-    fn roll_before(&self, bytes: usize, last_offset: i64, record_ms: i64) -> Roll {
-        match self.segments.last().filter(|active| active.has_room(bytes, last_offset, &self.config)) {
-            None => Roll::Needed,
-            Some(active) if !active.is_due(record_ms, &self.config, self.jitter_ms) => Roll::No,
-            Some(active) if active.size() >= SMALL_SEGMENT_BYTES => Roll::Needed,
-            Some(_) if self.counted_segments.exceeded_share().is_some() => Roll::No,
-            Some(_) => Roll::Early,
-        }
+    /// The first offset that no pass has seen, by an entry of `cleaner-offset-checkpoint`. The entry may be older than a truncation, and
+    /// then it would take new records for old ones.
+    pub fn first_dirty(&self, checkpoint: i64) -> i64 {
+        self.compaction.first_dirty(checkpoint)
     }
 
-    /// Whether these batches would begin a new segment. It misses rare cases, such as a gap in the offsets that is too large for one.
-    pub fn roll_for(&self, records: &[u8]) -> Roll {
-        let times = BatchSlices::new(records).map_while(Result::ok).map(|(header, _)| header.max_timestamp);
-        times.max().map_or(Roll::No, |record_ms| self.roll_before(records.len(), self.end_offset, record_ms))
+    /// How much there is to compact. `first_dirty` is the log's entry in `cleaner-offset-checkpoint`; none: nothing was ever
+    /// compacted.
+    pub fn cleanable(&self, first_dirty: Option<i64>, now_ms: i64) -> Result<Cleanable, LogError> {
+        let first_dirty = self.first_dirty(first_dirty.unwrap_or(self.log_start_offset()));
+        let stable_offset = self.last_stable_offset(self.high_watermark);
+        Cleanable::of(&self.segments, &self.config, first_dirty, stable_offset, now_ms)
     }
 
-    /// Says whether the next append leaves out a [`Roll::Early`].
-    pub fn put_off_early_roll(&mut self, is_put_off: bool) {
-        self.is_early_roll_put_off = is_put_off;
+    /// Plans a pass, swaps its segments in, and finishes it.
+    pub fn compaction(&mut self) -> Compaction<'_> {
+        let (stable_offset, generation) = (self.last_stable_offset(self.high_watermark), self.generation);
+        let Self { compaction: state, segments, config, producers, snapshots, health, .. } = self;
+        let snapshots = snapshots.offsets();
+        Compaction { state, segments, config, producers, snapshots, health, stable_offset, generation }
     }
 
-    /// Adds written batches to the indexes, epochs and producer state.
-    fn note_append(
-        &mut self,
-        bytes: &[u8],
-        headers: &[(BatchHeader, usize)],
-        position: u64,
-        interval_bytes: usize,
-    ) -> Result<(), LogError> {
-        if let Some(active) = self.segments.last_mut() {
-            for (header, at) in headers {
-                active.note(header, position + *at as u64, interval_bytes)?;
-            }
-        }
-        for (header, at) in headers {
-            self.epochs.assign(header.partition_leader_epoch, header.base_offset)?;
-            let batch = &bytes[*at..*at + header.total_length()];
-            self.note_producer(header, || Ok(Bytes::copy_from_slice(batch)))?;
-            self.unflushed_records += i64::from(header.record_count);
-        }
-        Ok(())
-    }
+    // --- rest, move and close ---
 
-    /// Removes batches that were written but not indexed, because the disk filled up in between. Otherwise the next
-    /// append would use their offsets again, and recovery would remove everything from there on, including
-    /// acknowledged records.
-    fn undo_append(&mut self, position: u64, offset: i64, epochs_before: usize) -> Result<(), LogError> {
-        self.name_changes.add();
-        let undone = self
-            .segments
-            .last_mut()
-            .map_or(Ok(()), |active| active.truncate(position, offset))
-            .and_then(|()| self.rebuild_producers(self.end_offset));
-        self.epochs.keep_first(epochs_before);
-        self.producers.set_high_watermark(self.high_watermark);
-        // Whatever the reason, a log that cannot be taken back is not a good prefix any more.
-        self.cut_short(undone, "cannot remove incomplete records")
-    }
-
-    /// Adds a batch to the producer state. An abort also goes into the transaction index of the active segment.
-    pub(crate) fn note_producer(
-        &mut self,
-        header: &BatchHeader,
-        batch: impl FnOnce() -> Result<Bytes, LogError>,
-    ) -> Result<(), LogError> {
-        if !header.is_control() {
-            self.producers.append(header);
-            return Ok(());
-        }
-        if !header.is_transactional() {
-            return Ok(());
-        }
-        let bytes = batch()?;
-        let damaged = |reason: String| LogError::corrupt(&self.directory, 0, reason);
-        let batch = ottla_wire::records::Batch::parse(&bytes).map_err(|error| damaged(error.to_string()))?;
-        let records = batch.records().map_err(|error| damaged(error.to_string()))?;
-        for record in records {
-            let record = record.map_err(|error| damaged(error.to_string()))?;
-            if let Ok(ControlRecord::EndTransaction { end, coordinator_epoch }) =
-                ControlRecord::parse(&record)
-            {
-                let commit = end == EndTransaction::Commit;
-                let aborted = self.producers.end_transaction(header, commit, coordinator_epoch);
-                if let (Some(aborted), Some(active)) = (aborted, self.segments.last_mut()) {
-                    active.transactions.push(aborted)?;
-                }
-            }
-        }
-        Ok(())
-    }
-
-    // --- segments ---
-
-    /// Starts a new segment at the end of the log.
-    pub fn roll(&mut self) -> Result<(), LogError> {
-        self.roll_at(self.end_offset)
-    }
-
-    fn roll_at(&mut self, offset: i64) -> Result<(), LogError> {
-        if self.segments.last().is_some_and(|active| active.size() == 0 && active.base_offset() == offset) {
-            return Ok(());
-        }
-        if self.recovery_point < offset && offset <= self.recovery_point_told {
-            // The checkpoint of the directory may still contain a recovery point from before the log was truncated.
-            // Recovery begins at that segment, so everything before it must be on disk.
-            self.flush()?;
-        }
-        if self.is_snapshot_due() {
-            self.take_snapshot()?;
-        }
-        let begun = Segment::create(&self.directory, offset).and_then(|new| {
-            self.segments.last_mut().map_or(Ok(()), Segment::deactivate)?;
-            Ok(new)
-        });
-        match begun {
-            Ok(new) => self.segments.push(new),
-            Err(error) => {
-                // Continue in the old segment if there is space again. An empty file in the middle would make
-                // recovery remove everything after it.
-                self.name_changes.add();
-                let undone = Segment::remove_files(&self.directory, offset)
-                    .and_then(|()| self.segments.last_mut().map_or(Ok(()), Segment::activate));
-                self.cut_short(undone, "cannot remove an incomplete segment")?;
-                return Err(error);
-            }
-        }
-        self.list_segments()
+    /// Whether the next append has to open its files first, as after [`Self::rest`].
+    pub fn is_resting(&self) -> bool {
+        self.segments.active().is_some_and(|active| !active.offsets.is_in_memory())
     }
 
     /// Closes the file and frees the index entries of a log that nobody writes to, as for all closed segments. The
     /// next append loads them again; reads work but are a little slower. Useful after some seconds without an append.
     pub fn rest(&mut self) -> Result<(), LogError> {
-        self.unsynced_snapshots.shrink_to_fit();
-        self.caches_being_synced.retain(|caches| caches.strong_count() > 0);
-        self.caches_being_synced.shrink_to_fit();
-        self.snapshots.shrink_to_fit();
-        self.segments.shrink_to_fit();
-        self.counted_segments.set(self.segments.len());
+        self.flushes.rest();
+        self.snapshots.rest();
+        self.rolls.count(&self.segments);
         self.epochs.rest();
         self.producers.rest();
-        match self.segments.last_mut().map_or(Ok(()), Segment::rest) {
-            // On a full disk the entries stay in memory until there is room.
-            Err(error) if error.is_passing() => Ok(()),
-            rested => rested,
-        }
+        self.segments.rest()
     }
 
-    /// Whether a new segment gets a snapshot. A large one has to wait until as many bytes were appended: a small batch can add a
-    /// producer, and every later snapshot contains it. Recovery reads the batches after the latest snapshot.
-    fn is_snapshot_due(&self) -> bool {
-        snapshot::is_at_most(&self.producers, self.bytes_since_snapshot.max(SMALL_SNAPSHOT_BYTES))
+    /// Gives the log's directory another name, on the same file system, and syncs that: a copy that was made in a `-future`
+    /// directory takes the partition's name. Slices that were read before stay readable.
+    pub fn rename_directory(&mut self, to: &Path) -> Result<(), LogError> {
+        self.health.check(self.directory())?;
+        self.compaction.end_pass();
+        fs::rename(self.directory(), to)?;
+        self.generation += 1;
+        self.compaction.start_over(self.segments.log_start_offset());
+        self.segments.move_to(to);
+        self.epochs.move_to(self.segments.directory());
+        self.flushes.move_to(to);
+        self.rolls.configure(to, &self.config);
+        to.parent().map_or(Ok(()), fs::sync_directory)
     }
-
-    /// Saves the producer state at the end of the log and deletes old snapshots.
-    fn take_snapshot(&mut self) -> Result<(), LogError> {
-        // Also without producers: if there is no snapshot at all, the next start has to read the whole log.
-        if self.end_offset <= self.log_start_offset && self.snapshots.is_empty() {
-            return Ok(());
-        }
-        let path = snapshot::path(&self.directory, self.end_offset);
-        snapshot::write(&path, &self.producers)?;
-        self.unsynced_snapshots.push(path);
-        self.bytes_since_snapshot = 0;
-        let floor = self.recovery_floor();
-        let needed = self.snapshots.iter().rposition(|offset| *offset <= floor).unwrap_or(0);
-        if self.snapshots.last() != Some(&self.end_offset) {
-            self.snapshots.push(self.end_offset);
-        }
-        let first = self.segments.first().map_or(0, Segment::base_offset);
-        let of_deleted = self.snapshots.partition_point(|offset| *offset < first);
-        let kept = if self.config.is_tiered { usize::MAX } else { SNAPSHOTS_KEPT };
-        let old = self.snapshots.len().saturating_sub(kept).max(of_deleted).min(needed);
-        for offset in &self.snapshots[..old] {
-            fs::remove(&snapshot::path(&self.directory, *offset))?;
-        }
-        self.snapshots.drain(..old);
-        Ok(())
-    }
-
-    /// Where recovery after a crash would begin: at a segment. It builds the transaction indexes from there on again, so it cannot
-    /// use later snapshots.
-    pub(crate) fn recovery_floor(&self) -> i64 {
-        self.segments.get(self.segment_of(self.recovery_point)).map_or(0, Segment::base_offset)
-    }
-
-    // --- the end ---
 
     /// Flushes and closes everything, so that the next start does not have to read any segment. If nobody has written
     /// to the log since it was opened after a clean stop, this changes nothing.
     pub fn close(mut self) -> Result<(), LogError> {
-        if self.snapshots.last() != Some(&self.end_offset) {
-            self.take_snapshot()?;
+        if self.snapshots.offsets().last() != Some(&self.end_offset()) {
+            self.snapshots.take(&self.producers, &self.segments, &mut self.flushes, &self.config)?;
         }
         self.flush()?;
-        self.segments.last_mut().map_or(Ok(()), Segment::sync_indexes)?;
-        self.list_last_aborts()
+        self.segments.close()
     }
 
     /// Renames the directory to `topic-partition.<uuid>-delete`, so that nothing finds it; returns the name, to
     /// delete it later. Call [`directory::sync_names`] before that.
     pub fn rename_for_deletion(self) -> Result<PathBuf, LogError> {
-        self.compaction.end();
-        let name = self.directory.file_name().and_then(std::ffi::OsStr::to_str).unwrap_or_default();
+        self.compaction.end_pass();
+        let name = self.directory().file_name().and_then(std::ffi::OsStr::to_str).unwrap_or_default();
         let (topic, partition) = name.rsplit_once('-').unwrap_or((name, "0"));
-        let to = self.directory.with_file_name(directory::name_with_id(topic, partition, "-delete"));
-        fs::rename(&self.directory, &to)?;
+        let to = self.directory().with_file_name(directory::name_with_id(topic, partition, "-delete"));
+        fs::rename(self.directory(), &to)?;
         Ok(to)
-    }
-}
-
-/// A part of the jitter that differs between logs but stays the same for each log.
-fn jitter(directory: &Path, jitter_ms_max: i64) -> i64 {
-    let name = directory.file_name().map(std::ffi::OsStr::as_encoded_bytes).unwrap_or_default();
-    let hash = name.iter().fold(17u32, |hash, byte| hash.wrapping_mul(31).wrapping_add(u32::from(*byte)));
-    if jitter_ms_max <= 0 { 0 } else { i64::from(hash) % jitter_ms_max }
-}
-
-#[cfg(test)]
-mod segment_limit_tests {
-    use ottla_wire::records::{BatchBuilder, BatchOptions};
-
-    use super::*;
-
-    #[test]
-    fn a_log_gets_fewer_small_segments_if_other_logs_have_many() {
-        static LIMIT: SharedLimit = SharedLimit::new(20, 999);
-        let mut other = Remembered::new(&LIMIT);
-        other.set(500);
-        let directory = tempfile::tempdir().unwrap();
-        let config = LogConfig { segment_ms: 1, ..LogConfig::default() };
-        let mut log = Log::create(&directory.path().join("t-0"), Uuid::from_u128(7), config, 0).unwrap();
-        log.counted_segments = Remembered::new(&LIMIT);
-        for time_ms in (0..200).step_by(10) {
-            let mut builder = BatchBuilder::new(BatchOptions::default());
-            builder.add(time_ms, None, Some(b"v"), &[]).unwrap();
-            log.append_as_leader(&mut BytesMut::from(&builder.finish().unwrap()[..]), 0, time_ms).unwrap();
-        }
-        assert_eq!(log.segments.len(), 11);
     }
 }

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use ottla_wire::records::{Batch, BatchHeader, BatchSlices, HEADER_BYTES};
 
 use crate::error::LogError;
-use crate::log::Log;
 use crate::segment::Segment;
+use crate::segments::Segments;
 use crate::transaction_index::Aborted;
 
 /// A list of this many aborted transactions is not worth shortening.
@@ -54,23 +54,24 @@ impl ReadSlice {
     }
 }
 
-impl Log {
-    /// Batches from the one that holds `offset` on, whole ones, at most `bytes_max` bytes, all of them before `until`
-    /// (the log's end, the high watermark, the last stable offset: always between two batches). The first batch may be
-    /// larger if `at_least_one`.
-    pub fn read(
+impl Segments {
+    /// See [`crate::Log::read`].
+    pub(crate) fn read(
         &self,
         offset: i64,
         bytes_max: usize,
         until: i64,
         at_least_one: bool,
     ) -> Result<ReadSlice, LogError> {
-        if offset < self.log_start_offset || offset > self.end_offset {
-            return Err(LogError::OffsetOutOfRange { start: self.log_start_offset, end: self.end_offset });
+        if offset < self.log_start_offset() || offset > self.end_offset() {
+            return Err(LogError::OffsetOutOfRange {
+                start: self.log_start_offset(),
+                end: self.end_offset(),
+            });
         }
-        let until = until.min(self.end_offset);
-        let mut at = self.segment_of(offset);
-        while let Some(segment) = self.segments.get(at) {
+        let until = until.min(self.end_offset());
+        let mut at = self.index_of(offset);
+        while let Some(segment) = self.all().get(at) {
             if offset >= until {
                 return Ok(ReadSlice {
                     file: segment.file()?,
@@ -94,10 +95,8 @@ impl Log {
                 next_offset_max: next,
             });
         }
-        let last = self
-            .segments
-            .last()
-            .ok_or_else(|| LogError::corrupt(&self.directory, 0, "the log has no segments"))?;
+        let last =
+            self.active().ok_or_else(|| LogError::corrupt(self.directory(), 0, "the log has no segments"))?;
         Ok(ReadSlice { file: last.file()?, position: 0, length: 0, next_offset_max: offset })
     }
 
@@ -112,7 +111,7 @@ impl Log {
         until: i64,
         at_least_one: bool,
     ) -> Result<(u64, i64), LogError> {
-        let segment_end = self.segments.get(at + 1).map_or(self.end_offset, Segment::base_offset);
+        let segment_end = self.all().get(at + 1).map_or(self.end_offset(), Segment::base_offset);
         // Where the readable part of this segment ends.
         let (readable_end, readable_next) = if until >= segment_end {
             (segment.size(), segment_end)
@@ -134,15 +133,10 @@ impl Log {
         Ok((position, first.base_offset))
     }
 
-    /// Index of the segment that would hold an offset.
-    pub(crate) fn segment_of(&self, offset: i64) -> usize {
-        self.segments.partition_point(|segment| segment.base_offset() <= offset).saturating_sub(1)
-    }
-
     /// Aborted transactions that have records in a range of offsets.
     pub fn aborted_transactions(&self, from: i64, to: i64) -> Result<Vec<Aborted>, LogError> {
         let mut found = Vec::new();
-        for segment in &self.segments[self.segment_of(from)..] {
+        for segment in &self.all()[self.index_of(from)..] {
             for aborted in segment.transactions.read_from(from)? {
                 let aborted = aborted?;
                 if aborted.last_offset >= from && aborted.first_offset < to {

@@ -10,15 +10,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::batch_reader::BatchReader;
 use crate::compaction::finish_swaps;
-use crate::config::LogConfig;
+use crate::cut_note::CutNote;
 use crate::epoch_cache::EpochCache;
 use crate::error::LogError;
+use crate::flush::FlushState;
 use crate::headers::Headers;
-use crate::log::Log;
 use crate::producer_state::ProducerState;
 use crate::segment::{SWAP, Segment, file_name};
-use crate::transaction_index::Aborted;
-use crate::{cut_note, fs, segment_list, snapshot};
+use crate::segments::{Segments, index_of};
+use crate::snapshots::Snapshots;
+use crate::truncate::Truncation;
+use crate::{cut_note, fs, segment_list};
 
 /// Progress is counted in steps of so many bytes.
 const PROGRESS_BYTES: u64 = 16 << 20;
@@ -67,128 +69,134 @@ pub struct LoadReport {
     pub was_never_flushed: bool,
 }
 
-impl Log {
-    /// Opens a log that is there.
-    pub fn open(
-        directory: &Path,
-        config: impl Into<Arc<LogConfig>>,
-        options: OpenOptions,
-    ) -> Result<(Self, LoadReport), LogError> {
-        Self::open_with_progress(directory, config, options, &LoadProgress::default())
+/// What a log begins with.
+pub(crate) struct Loaded {
+    pub(crate) segments: Segments,
+    pub(crate) epochs: EpochCache,
+    pub(crate) producers: ProducerState,
+    pub(crate) snapshots: Snapshots,
+    pub(crate) flushes: FlushState,
+    pub(crate) high_watermark: i64,
+}
+
+impl Loaded {
+    /// Without producers, until somebody rebuilds their state.
+    pub(crate) fn new(segments: Segments, epochs: EpochCache, flushes: FlushState) -> Self {
+        Self {
+            segments,
+            epochs,
+            producers: ProducerState::default(),
+            snapshots: Snapshots::default(),
+            flushes,
+            high_watermark: 0,
+        }
     }
 
-    /// As [`Self::open`]; somebody watches.
-    pub fn open_with_progress(
-        directory: &Path,
-        config: impl Into<Arc<LogConfig>>,
-        options: OpenOptions,
-        progress: &LoadProgress,
-    ) -> Result<(Self, LoadReport), LogError> {
-        Self::open_shared(&Arc::from(directory), config.into(), options, progress)
+    /// Removes all records, because the log starts behind them.
+    fn start_at(&mut self, offset: i64) -> Result<(), LogError> {
+        let Self { segments, epochs, producers, snapshots, flushes, high_watermark } = self;
+        *high_watermark = offset;
+        Truncation { segments, epochs, producers, snapshots, flushes }.start_at(offset)
     }
+}
 
-    fn open_shared(
-        directory: &Arc<Path>,
-        config: Arc<LogConfig>,
-        options: OpenOptions,
-        progress: &LoadProgress,
-    ) -> Result<(Self, LoadReport), LogError> {
-        let files = finish_all_swaps(directory)?;
-        let mut report = LoadReport::default();
-        let list = segment_list::read(directory)?;
-        let cut_note = if options.clean_shutdown { None } else { cut_note::read(directory)? };
-        let recovery_point = cut_note.map_or(options.recovery_point, |note| note.min(options.recovery_point));
-        let mut bases = files.bases.clone();
-        report.was_never_flushed = !options.clean_shutdown && options.recovery_point <= 0 && bases == [0];
-        let synced_offset = if options.clean_shutdown { i64::MAX } else { recovery_point };
-        let missing =
-            segment_list::first_missing(directory, &list, &bases, options.log_start_offset, synced_offset)?;
-        if let Some(missing) = missing {
-            if !options.keeps_damage {
-                remove_behind(directory, &mut bases, missing, &mut report)?;
-            } else if options.clean_shutdown || missing < recovery_point {
-                // Nothing was removed yet: if somebody brings the file back, the log is complete.
-                return Err(LogError::Damaged {
-                    path: directory.to_path_buf(),
-                    offset: missing,
-                    recovery_point,
-                    reason: format!("{missing:020}.log is missing or too short"),
-                });
-            }
-            // Otherwise nobody knows what was on disk, perhaps because somebody removed the checkpoint to use what is left of the log.
+/// Reads the log in a directory, and repairs it.
+pub(crate) fn load(
+    directory: &Arc<Path>,
+    options: OpenOptions,
+    progress: &LoadProgress,
+) -> Result<(Loaded, LoadReport), LogError> {
+    let files = finish_all_swaps(directory)?;
+    let mut report = LoadReport::default();
+    let list = segment_list::read(directory)?;
+    let cut_note = if options.clean_shutdown { None } else { cut_note::read(directory)? };
+    let recovery_point = cut_note.map_or(options.recovery_point, |note| note.min(options.recovery_point));
+    let mut bases = files.bases.clone();
+    report.was_never_flushed = !options.clean_shutdown && options.recovery_point <= 0 && bases == [0];
+    let synced_offset = if options.clean_shutdown { i64::MAX } else { recovery_point };
+    let missing =
+        segment_list::first_missing(directory, &list, &bases, options.log_start_offset, synced_offset)?;
+    if let Some(missing) = missing {
+        if !options.keeps_damage {
+            remove_behind(directory, &mut bases, missing, &mut report)?;
+        } else if options.clean_shutdown || missing < recovery_point {
+            // Nothing was removed yet: if somebody brings the file back, the log is complete.
+            return Err(LogError::Damaged {
+                path: directory.to_path_buf(),
+                offset: missing,
+                recovery_point,
+                reason: format!("{missing:020}.log is missing or too short"),
+            });
         }
-        tidy(&files)?;
-        // Somebody who deletes a segment's offset index has probably deleted its other indexes too.
-        let lost_aborts = segment_list::first_with_lost_aborts(directory, &list, &bases)
-            .into_iter()
-            .chain(files.first_without_index())
-            .min();
-        let mut segments = Vec::with_capacity(bases.len().max(1));
-        for base in bases {
-            segments.push(Segment::open(directory, base)?);
-        }
-        if segments.is_empty() {
-            segments.push(Segment::create(directory, options.log_start_offset.max(0))?);
-        }
-        let (epochs, has_epochs) = EpochCache::open(directory);
-        let mut log = Self::assemble(directory, config, segments, epochs, ProducerState::default());
-        let first = log.segments.first().map_or(0, Segment::base_offset);
-        log.log_start_offset = options.log_start_offset.max(first);
-        if options.clean_shutdown {
-            cut_note::remove(&log.directory)?;
-        }
-        log.cut_note = cut_note;
-        log.recovery_point = recovery_point;
-        log.recovery_point_told = options.recovery_point;
-        // Nobody knows whether it was ever synced: its names go with the next flush.
-        log.is_new = !options.clean_shutdown && options.recovery_point <= first;
-        let mut epochs_found = Vec::new();
-        let mut snapshots_until = i64::MAX;
-        if !options.clean_shutdown {
-            // The transaction indexes from this segment on are built again, because later snapshots do not contain their aborted
-            // transactions.
-            snapshots_until =
-                log.segments.get(log.segment_of(log.recovery_point)).map_or(0, Segment::base_offset);
-            let first = log.segment_of(log.recovery_point);
-            let bytes: u64 = log.segments[first..].iter().map(Segment::size).sum();
-            progress.bytes_to_check.fetch_add(bytes, Ordering::Relaxed);
-            log.recover(options.keeps_damage, &mut report, &mut epochs_found, progress)?;
-        }
-        log.restore_indexes()?;
-        log.find_end(&mut report)?;
-        report.is_short = log.end_offset < log.recovery_point;
-        log.recovery_point =
-            log.recovery_point.clamp(log.log_start_offset.min(log.end_offset), log.end_offset);
-        if log.log_start_offset > log.end_offset {
-            let start = log.log_start_offset;
-            log.truncate_fully_and_start_at(start)?;
-        }
-        log.repair_epochs(has_epochs)?;
-        // The file may be older than the crash: what was checked knows better.
-        for (epoch, start) in epochs_found.into_iter().filter(|(_, start)| *start < log.end_offset) {
-            log.epochs.assign(epoch, start)?;
-        }
-        log.rebuild_producers(snapshots_until.min(lost_aborts.unwrap_or(i64::MAX)))?;
-        log.correct_list(&list)?;
-        // Passes may have seen records that are lost now, and others will have their offsets.
-        log.first_dirty_max = log.end_offset;
-        // Most partitions of many are not written to at once.
-        log.rest()?;
-        Ok((log, report))
+        // Otherwise nobody knows what was on disk, perhaps because somebody removed the checkpoint to use what is left of the log.
     }
+    tidy(&files)?;
+    // Somebody who deletes a segment's offset index has probably deleted its other indexes too.
+    let lost_aborts = segment_list::first_with_lost_aborts(directory, &list, &bases)
+        .into_iter()
+        .chain(files.first_without_index())
+        .min();
+    let mut segments = Vec::with_capacity(bases.len().max(1));
+    for base in bases {
+        segments.push(Segment::open(directory, base)?);
+    }
+    if segments.is_empty() {
+        segments.push(Segment::create(directory, options.log_start_offset.max(0))?);
+    }
+    let (epochs, has_epochs) = EpochCache::open(directory);
+    let first = segments.first().map_or(0, Segment::base_offset);
+    let start = options.log_start_offset.max(first);
+    let mut epochs_found = Vec::new();
+    let mut snapshots_until = lost_aborts.unwrap_or(i64::MAX);
+    if options.clean_shutdown {
+        cut_note::remove(directory)?;
+    } else {
+        // The transaction indexes from this segment on are built again, because later snapshots do not contain their aborted
+        // transactions.
+        let unflushed = &segments[index_of(&segments, recovery_point)..];
+        snapshots_until = snapshots_until.min(unflushed.first().map_or(0, Segment::base_offset));
+        progress.bytes_to_check.fetch_add(unflushed.iter().map(Segment::size).sum(), Ordering::Relaxed);
+        let mut recovery =
+            Recovery { directory, segments: &mut segments, recovery_point, report: &mut report };
+        epochs_found = recovery.run(options.keeps_damage, progress)?;
+    }
+    restore_indexes(&mut segments)?;
+    let end = segments.last_mut().map_or(Ok(0), |active| find_end(active, &mut report))?;
+    report.is_short = end < recovery_point;
+    // Nobody knows whether it was ever synced: its names go with the next flush.
+    let is_new = !options.clean_shutdown && options.recovery_point <= first;
+    let cut_note = CutNote::new(cut_note, options.recovery_point);
+    let flushes = FlushState::new(recovery_point.clamp(start.min(end), end), cut_note, is_new);
+    let mut log = Loaded::new(Segments::new(Arc::clone(directory), segments, start, end), epochs, flushes);
+    if start > end {
+        log.start_at(start)?;
+    }
+    repair_epochs(&mut log.epochs, has_epochs, &log.segments)?;
+    // The file may be older than the crash: what was checked knows better.
+    for (epoch, start) in epochs_found.into_iter().filter(|(_, start)| *start < log.segments.end_offset()) {
+        log.epochs.assign(epoch, start)?;
+    }
+    log.snapshots.rebuild_producers(&mut log.producers, &mut log.segments, snapshots_until)?;
+    log.segments.list().correct(&list)?;
+    Ok((log, report))
+}
 
-    /// Reads every segment that was written to since the recovery point.
-    fn recover(
-        &mut self,
-        keeps_damage: bool,
-        report: &mut LoadReport,
-        epochs: &mut Vec<(i32, i64)>,
-        progress: &LoadProgress,
-    ) -> Result<(), LogError> {
-        let mut at = self.segment_of(self.recovery_point);
+/// After a crash: checks the segments that were not flushed, and cuts the log at the first invalid byte.
+struct Recovery<'a> {
+    directory: &'a Path,
+    segments: &'a mut Vec<Segment>,
+    recovery_point: i64,
+    report: &'a mut LoadReport,
+}
+
+impl Recovery<'_> {
+    /// Reads every segment that was written to since the recovery point. Returns the leader epochs in them, with their first offsets.
+    fn run(&mut self, keeps_damage: bool, progress: &LoadProgress) -> Result<Vec<(i32, i64)>, LogError> {
+        let mut epochs = Vec::new();
+        let mut at = index_of(self.segments, self.recovery_point);
         while at < self.segments.len() {
             let segment = &mut self.segments[at];
-            let (valid, end, reason) = check_segment(segment, report, epochs, progress)?;
+            let (valid, end, reason) = check_segment(segment, self.report, &mut epochs, progress)?;
             let is_damaged = valid < segment.size();
             // A segment ends where the next one begins: otherwise its tail was lost, and what is behind does not count. (Only
             // behind compaction there are gaps, of more offsets than a segment could have lost.)
@@ -204,30 +212,30 @@ impl Log {
                 });
             }
             if is_cut {
-                report.cut_at = Some(end);
-                self.cut_behind(at, valid, report)?;
+                self.report.cut_at = Some(end);
+                self.cut_behind(at, valid)?;
             }
             if at + 1 < self.segments.len() {
                 self.segments[at].deactivate()?;
             }
             at += 1;
         }
-        Ok(())
+        Ok(epochs)
     }
 
     /// Keeps the first bytes of a segment, and nothing behind it. The last segments go first: a crash leaves no hole.
-    fn cut_behind(&mut self, at: usize, valid: u64, report: &mut LoadReport) -> Result<(), LogError> {
+    fn cut_behind(&mut self, at: usize, valid: u64) -> Result<(), LogError> {
         while self.segments.len() > at + 1
             && let Some(segment) = self.segments.pop()
         {
-            report.truncated_bytes += segment.size();
-            report.removed_segments += 1;
+            self.report.truncated_bytes += segment.size();
+            self.report.removed_segments += 1;
             segment.remove()?;
         }
-        fs::sync_directory(&self.directory)?;
+        fs::sync_directory(self.directory)?;
         let segment = &mut self.segments[at];
         if valid < segment.size() {
-            report.truncated_bytes += segment.size() - valid;
+            self.report.truncated_bytes += segment.size() - valid;
             let file = segment.file()?;
             let path = segment.path();
             fs::set_length(&file, &path, valid)?;
@@ -236,209 +244,81 @@ impl Log {
         }
         tracing::warn!(
             directory = %self.directory.display(),
-            truncated_bytes = report.truncated_bytes,
-            removed_segments = report.removed_segments,
+            truncated_bytes = self.report.truncated_bytes,
+            removed_segments = self.report.removed_segments,
             "truncated the log at its first damaged, incomplete or missing batch"
         );
         Ok(())
     }
-
-    /// Builds the indexes of segments that lack a file, or whose time index was empty or unreadable when they were opened.
-    /// A search by time would skip such a segment.
-    pub(crate) fn restore_indexes(&mut self) -> Result<(), LogError> {
-        let inactive = self.segments.len().saturating_sub(1);
-        for (at, segment) in self.segments.iter_mut().enumerate() {
-            let is_there = segment.offsets.path().exists() && segment.times.path().exists();
-            let has_times = at == inactive || segment.size() == 0 || segment.max_timestamp_offset >= 0;
-            if is_there && has_times {
-                continue;
-            }
-            segment.reset_offset_and_time_indexes()?;
-            segment.index_again()?;
-            if at < inactive {
-                segment.deactivate()?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Walks from the active segment's last index entry to its end.
-    pub(crate) fn find_end(&mut self, report: &mut LoadReport) -> Result<(), LogError> {
-        let Some(active) = self.segments.last_mut() else { return Ok(()) };
-        active.activate()?;
-        let base = active.base_offset();
-        let file = active.file()?;
-        if !active.last_index_entry_fits(&file) {
-            // A cache that is wrong must not decide where the log ends.
-            active.reset_offset_and_time_indexes()?;
-            active.index_again()?;
-        }
-        let mut headers =
-            Headers::new(&file, active.offsets.last().map_or(0, |entry| u64::from(entry.position)));
-        let mut end = base;
-        active.first_timestamp = active.complete_header_at(&file, 0)?.map(|header| header.max_timestamp);
-        while let Some((header, _)) = headers.advance_complete(active)? {
-            if header.max_timestamp > active.max_timestamp && header.record_count > 0 {
-                active.max_timestamp = header.max_timestamp;
-                active.max_timestamp_offset = header.last_offset();
-            }
-            end = header.next_offset();
-        }
-        if headers.position() < active.size() {
-            // A copied or damaged directory with a marker of a clean stop: what is not a batch cannot be served.
-            report.truncated_bytes += active.size() - headers.position();
-            active.truncate(headers.position(), end)?;
-        }
-        self.end_offset = end;
-        Ok(())
-    }
-
-    /// Removes epochs after the end of the log. If the file is missing, it is built again from the batches.
-    fn repair_epochs(&mut self, has_epochs: bool) -> Result<(), LogError> {
-        self.epochs.truncate_from_end(self.end_offset)?;
-        if has_epochs && (self.epochs.latest().is_some() || self.end_offset == self.log_start_offset) {
-            return Ok(());
-        }
-        let mut found = Vec::new();
-        for segment in &self.segments {
-            let file = segment.file()?;
-            let mut headers = Headers::new(&file, 0);
-            while let Some((header, _)) = headers.advance(segment)? {
-                if found.last().is_none_or(|(epoch, _)| *epoch < header.partition_leader_epoch) {
-                    found.push((header.partition_leader_epoch, header.base_offset));
-                }
-            }
-        }
-        for (epoch, start) in found {
-            self.epochs.assign(epoch, start)?;
-        }
-        Ok(())
-    }
-
-    /// The producer state from the latest usable snapshot and the batches behind it.
-    pub(crate) fn rebuild_producers(&mut self, snapshots_until: i64) -> Result<(), LogError> {
-        let usable_until = snapshots_until.min(self.end_offset);
-        self.snapshots = snapshot::list(&self.directory)?;
-        while let Some(offset) = self.snapshots.pop_if(|offset| *offset > usable_until) {
-            fs::remove(&snapshot::path(&self.directory, offset))?;
-        }
-        let (producers, from) = self.latest_snapshot(usable_until)?;
-        self.producers = producers;
-        let replayed = replay(&self.segments, &mut self.producers, from, self.end_offset)?;
-        self.bytes_since_snapshot = replayed.bytes;
-        // Aborts that the index has not: recovery emptied it, or it was lost.
-        for found in replayed.aborted.chunk_by(|one, next| one.0 == next.0) {
-            let index = &mut self.segments[found[0].0].transactions;
-            let known: HashSet<i64> = index.read()?.iter().map(|known| known.last_offset).collect();
-            for (_, aborted) in found.iter().filter(|(_, aborted)| !known.contains(&aborted.last_offset)) {
-                index.push(*aborted)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// The latest usable snapshot up to an offset, and where it was taken. Without one, the state before the first record.
-    fn latest_snapshot(&mut self, until: i64) -> Result<(ProducerState, i64), LogError> {
-        let first_on_disk = self.segments.first().map_or(0, Segment::base_offset);
-        while let Some(at) = self.snapshots.partition_point(|offset| *offset <= until).checked_sub(1) {
-            let offset = self.snapshots[at];
-            // The batches after it are deleted. A transaction that one of them has ended would stay open for ever.
-            if offset < first_on_disk {
-                break;
-            }
-            let path = snapshot::path(&self.directory, offset);
-            match snapshot::read(&path) {
-                Ok(state) => return Ok((state, offset)),
-                Err(error) if error.is_passing() => return Err(error),
-                Err(error) => {
-                    tracing::warn!(%error, "cannot use a producer snapshot");
-                    fs::remove(&path)?;
-                    self.snapshots.remove(at);
-                }
-            }
-        }
-        Ok((ProducerState::default(), self.log_start_offset))
-    }
-
-    /// The state of the producers before an offset.
-    pub(crate) fn producers_at(&mut self, offset: i64) -> Result<ProducerState, LogError> {
-        let (mut producers, from) = self.latest_snapshot(offset)?;
-        replay(&self.segments, &mut producers, from, offset)?;
-        Ok(producers)
-    }
-
-    /// To be called before the segments before an offset are deleted. Not every segment has a snapshot, and after a crash, nothing
-    /// else would tell of the producers that wrote to the deleted ones.
-    pub(crate) fn keep_producers_before(&mut self, first_left: i64) -> Result<(), LogError> {
-        let usable_until =
-            if self.config.is_tiered { first_left } else { self.recovery_floor().max(first_left) };
-        if self.snapshots.iter().any(|offset| (first_left..=usable_until).contains(offset)) {
-            return Ok(());
-        }
-        let producers = self.producers_at(first_left)?;
-        let path = snapshot::path(&self.directory, first_left);
-        snapshot::write(&path, &producers)?;
-        self.unsynced_snapshots.push(path);
-        let at = self.snapshots.partition_point(|offset| *offset < first_left);
-        self.snapshots.insert(at, first_left);
-        Ok(())
-    }
 }
 
-/// What batches have changed besides the producer state.
-#[derive(Default)]
-struct Replayed {
-    bytes: u64,
-    /// With the number of the segment that contains the marker.
-    aborted: Vec<(usize, Aborted)>,
+/// Builds the indexes of segments that lack a file, or whose time index was empty or unreadable when they were opened.
+/// A search by time would skip such a segment.
+pub(crate) fn restore_indexes(segments: &mut [Segment]) -> Result<(), LogError> {
+    let inactive = segments.len().saturating_sub(1);
+    for (at, segment) in segments.iter_mut().enumerate() {
+        let is_there = segment.offsets.path().exists() && segment.times.path().exists();
+        let has_times = at == inactive || segment.size() == 0 || segment.max_timestamp_offset >= 0;
+        if is_there && has_times {
+            continue;
+        }
+        segment.reset_offset_and_time_indexes()?;
+        segment.index_again()?;
+        if at < inactive {
+            segment.deactivate()?;
+        }
+    }
+    Ok(())
 }
 
-/// Adds the batches from one offset up to another to a producer state.
-fn replay(
-    segments: &[Segment],
-    producers: &mut ProducerState,
-    from: i64,
-    until: i64,
-) -> Result<Replayed, LogError> {
-    let mut replayed = Replayed::default();
-    if from >= until {
-        return Ok(replayed);
+/// Walks from the active segment's last index entry to its end, and returns the end offset.
+pub(crate) fn find_end(active: &mut Segment, report: &mut LoadReport) -> Result<i64, LogError> {
+    active.activate()?;
+    let base = active.base_offset();
+    let file = active.file()?;
+    if !active.last_index_entry_fits(&file) {
+        // A cache that is wrong must not decide where the log ends.
+        active.reset_offset_and_time_indexes()?;
+        active.index_again()?;
     }
-    let first = segments.partition_point(|segment| segment.base_offset() <= from).saturating_sub(1);
-    let end = segments.partition_point(|segment| segment.base_offset() < until);
-    for (at, segment) in segments.iter().enumerate().take(end).skip(first) {
-        let start = segment.find(from)?.map_or(segment.size(), |(_, position)| position);
+    let mut headers = Headers::new(&file, active.offsets.last().map_or(0, |entry| u64::from(entry.position)));
+    let mut end = base;
+    active.first_timestamp = active.complete_header_at(&file, 0)?.map(|header| header.max_timestamp);
+    while let Some((header, _)) = headers.advance_complete(active)? {
+        if header.max_timestamp > active.max_timestamp && header.record_count > 0 {
+            active.max_timestamp = header.max_timestamp;
+            active.max_timestamp_offset = header.last_offset();
+        }
+        end = header.next_offset();
+    }
+    if headers.position() < active.size() {
+        // A copied or damaged directory with a marker of a clean stop: what is not a batch cannot be served.
+        report.truncated_bytes += active.size() - headers.position();
+        active.truncate(headers.position(), end)?;
+    }
+    Ok(end)
+}
+
+/// Removes epochs after the end of the log. If the file is missing, it is built again from the batches.
+fn repair_epochs(epochs: &mut EpochCache, has_epochs: bool, segments: &Segments) -> Result<(), LogError> {
+    epochs.truncate_from_end(segments.end_offset())?;
+    if has_epochs && (epochs.latest().is_some() || segments.end_offset() == segments.log_start_offset()) {
+        return Ok(());
+    }
+    let mut found = Vec::new();
+    for segment in segments.all() {
         let file = segment.file()?;
-        let mut headers = Headers::new(&file, start);
-        while let Some((header, position)) = headers.advance(segment)? {
-            if !(from..until).contains(&header.base_offset) {
-                continue;
-            }
-            replayed.bytes += header.total_length() as u64;
-            if !header.is_control() {
-                producers.append(&header);
-            } else if header.is_transactional() {
-                let batch = headers.batch(segment, &header, position)?;
-                if let Some((commit, epoch)) = marker(&batch)
-                    && let Some(found) = producers.end_transaction(&header, commit, epoch)
-                {
-                    replayed.aborted.push((at, found));
-                }
+        let mut headers = Headers::new(&file, 0);
+        while let Some((header, _)) = headers.advance(segment)? {
+            if found.last().is_none_or(|(epoch, _)| *epoch < header.partition_leader_epoch) {
+                found.push((header.partition_leader_epoch, header.base_offset));
             }
         }
     }
-    Ok(replayed)
-}
-
-fn marker(batch: &ottla_wire::records::Batch) -> Option<(bool, i32)> {
-    use ottla_wire::records::{ControlRecord, EndTransaction};
-    let record = batch.records().ok()?.next()?.ok()?;
-    match ControlRecord::parse(&record) {
-        Ok(ControlRecord::EndTransaction { end, coordinator_epoch }) => {
-            Some((end == EndTransaction::Commit, coordinator_epoch))
-        }
-        _ => None,
+    for (epoch, start) in found {
+        epochs.assign(epoch, start)?;
     }
+    Ok(())
 }
 
 /// Finishes the swaps that a crash has interrupted; gives the files that are there then.

@@ -14,7 +14,6 @@ use std::path::Path;
 
 use crate::error::LogError;
 use crate::fs;
-use crate::log::Log;
 use crate::segment::{Segment, file_name};
 
 pub(crate) const NAME: &str = "segment-list.deleted";
@@ -117,46 +116,67 @@ pub(crate) fn first_with_lost_aborts(directory: &Path, list: &[u8], found: &[i64
     parse(list).into_iter().find(has_lost).map(|entry| entry.base_offset)
 }
 
-impl Log {
+/// What an open log knows about its list.
+#[derive(Debug, Default)]
+pub(crate) struct ListState {
+    /// How many of the segments are in the list, beginning with the first.
+    listed: usize,
+    /// The list was removed, and after a crash it could be there again.
+    may_return: bool,
+}
+
+/// Keeps the list in step with the segments.
+pub(crate) struct SegmentList<'a> {
+    pub(crate) directory: &'a Path,
+    pub(crate) segments: &'a [Segment],
+    pub(crate) state: &'a mut ListState,
+}
+
+impl SegmentList<'_> {
     /// To be called before any data file is removed, replaced or gets another name.
-    pub(crate) fn forget_segments(&mut self) -> Result<(), LogError> {
-        self.remove_list()?;
-        if self.may_list_return {
-            fs::sync_directory(&self.directory)?;
-            self.may_list_return = false;
+    pub(crate) fn forget(&mut self) -> Result<(), LogError> {
+        self.remove()?;
+        if self.state.may_return {
+            fs::sync_directory(self.directory)?;
+            self.state.may_return = false;
         }
         Ok(())
     }
 
     /// The same without the sync of the directory, which has to follow.
-    pub(crate) fn remove_list(&mut self) -> Result<(), LogError> {
-        self.listed = 0;
+    pub(crate) fn remove(&mut self) -> Result<(), LogError> {
+        self.state.listed = 0;
         let path = self.directory.join(NAME);
         if path.exists() {
-            self.may_list_return = true;
+            self.state.may_return = true;
             fs::remove(&path)?;
         }
         Ok(())
     }
 
+    /// The directory was synced after [`Self::remove`].
+    pub(crate) fn note_removal_synced(&mut self) {
+        self.state.may_return = false;
+    }
+
     /// Adds the segments to the list that are not in it. To be called when their names are on disk.
-    pub(crate) fn list_segments(&mut self) -> Result<(), LogError> {
+    pub(crate) fn update(&mut self) -> Result<(), LogError> {
         let count = self.segments.len();
-        if count < 2 || count <= self.listed {
+        if count < 2 || count <= self.state.listed {
             return Ok(());
         }
-        self.write_list()
+        self.write()
     }
 
     /// To be called when the log is closed. After a clean stop, nobody reads the active segment to build its transaction index again.
-    pub(crate) fn list_last_aborts(&mut self) -> Result<(), LogError> {
+    pub(crate) fn add_last_aborts(&mut self) -> Result<(), LogError> {
         let has_aborts = self.segments.last().is_some_and(|active| bytes_of(&active.transactions.path()) > 0);
-        if has_aborts { self.write_list() } else { Ok(()) }
+        if has_aborts { self.write() } else { Ok(()) }
     }
 
     /// Begins with the last line that is there, because that segment was the active one then.
-    fn write_list(&mut self) -> Result<(), LogError> {
-        let (first, count) = (self.listed.saturating_sub(1), self.segments.len());
+    fn write(&mut self) -> Result<(), LogError> {
+        let (first, count) = (self.state.listed.saturating_sub(1), self.segments.len());
         let lines = lines(&self.segments[first..]);
         let path = self.directory.join(NAME);
         let position = (first * LINE_BYTES) as u64;
@@ -165,19 +185,19 @@ impl Log {
             Err(error) if error.is_passing() => Ok(()),
             written => {
                 written?;
-                self.listed = count;
+                self.state.listed = count;
                 Ok(())
             }
         }
     }
 
     /// To be called when the log has been opened, with what was in the list before.
-    pub(crate) fn correct_list(&mut self, list: &[u8]) -> Result<(), LogError> {
-        if !list.is_empty() && list == lines(&self.segments).as_bytes() {
-            self.listed = self.segments.len();
+    pub(crate) fn correct(&mut self, list: &[u8]) -> Result<(), LogError> {
+        if !list.is_empty() && list == lines(self.segments).as_bytes() {
+            self.state.listed = self.segments.len();
             return Ok(());
         }
-        self.forget_segments()?;
-        self.list_segments()
+        self.forget()?;
+        self.update()
     }
 }

@@ -11,9 +11,9 @@ use ottla_wire::records::BatchHeader;
 
 use crate::error::LogError;
 use crate::headers::Headers;
-use crate::log::Log;
 use crate::read::{check_whole, read_batch_of};
 use crate::segment::Segment;
+use crate::segments::Segments;
 
 /// The time that a record is searched by.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,10 +83,10 @@ pub enum Timed {
 /// Headers that one look goes over. If timestamps go up and down, the index does not help.
 const HEADERS_MAX: usize = 10_000;
 
-impl Log {
+impl Segments {
     /// Finds a record by its time. Use the two steps of the search instead where others wait for the log.
     pub fn find_time(&self, query: TimeQuery) -> Result<Option<Found>, LogError> {
-        let mut from = self.log_start_offset;
+        let mut from = self.log_start_offset();
         loop {
             from = match self.timed_batch(query, from)? {
                 Timed::Nothing => return Ok(None),
@@ -101,7 +101,7 @@ impl Log {
 
     /// The first batch with an offset of at least `from` that may hold the record.
     pub fn timed_batch(&self, query: TimeQuery, from: i64) -> Result<Timed, LogError> {
-        let from = from.max(self.log_start_offset);
+        let from = from.max(self.log_start_offset());
         match query {
             TimeQuery::AtOrAfter(timestamp) => self.batch_at_or_after(timestamp, from),
             TimeQuery::Newest => self.newest_batch(from),
@@ -110,9 +110,9 @@ impl Log {
 
     fn batch_at_or_after(&self, timestamp: i64, from: i64) -> Result<Timed, LogError> {
         let mut headers = 0;
-        let first = self.segment_of(from);
-        for (at, segment) in self.segments.iter().enumerate().skip(first) {
-            let is_last = at + 1 == self.segments.len();
+        let first = self.index_of(from);
+        for (at, segment) in self.all().iter().enumerate().skip(first) {
+            let is_last = at + 1 == self.all().len();
             if segment.max_timestamp < timestamp && !(is_last && segment.max_timestamp < 0) {
                 continue;
             }
@@ -141,7 +141,7 @@ impl Log {
 
     fn newest_batch(&self, from: i64) -> Result<Timed, LogError> {
         let mut newest: Option<&Segment> = None;
-        for segment in &self.segments {
+        for segment in self.all() {
             if segment.max_timestamp >= 0
                 && newest.is_none_or(|newest| segment.max_timestamp > newest.max_timestamp)
             {
@@ -167,7 +167,7 @@ impl Log {
         timestamp: i64,
     ) -> Result<Timed, LogError> {
         check_whole(segment, position, &header)?;
-        let log_start_offset = self.log_start_offset;
+        let log_start_offset = self.log_start_offset();
         let path = segment.path();
         Ok(Timed::Batch(TimedBatch { file, path, position, header, timestamp, log_start_offset }))
     }

@@ -6,7 +6,7 @@ use crate::config::LogConfig;
 use crate::cut_note;
 use crate::error::LogError;
 use crate::log::Log;
-use crate::recovery::{LoadReport, OpenOptions};
+use crate::recovery::{LoadReport, OpenOptions, find_end, restore_indexes};
 use crate::segment::Segment;
 
 fn open(directory: &Path) -> Result<Log, LogError> {
@@ -16,7 +16,7 @@ fn open(directory: &Path) -> Result<Log, LogError> {
 /// A log whose segment has 1,000 bytes. Every read of them fails, because the file is shorter.
 fn unreadable(directory: &Path) -> Log {
     let mut log = open(directory).unwrap();
-    log.segments[0].set_size(1_000);
+    log.segments.all_mut()[0].set_size(1_000);
     log
 }
 
@@ -24,8 +24,11 @@ fn unreadable(directory: &Path) -> Log {
 fn a_read_that_fails_does_not_truncate_the_log() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = unreadable(directory.path());
-    assert!(matches!(log.find_end(&mut LoadReport::default()), Err(LogError::Io { .. })));
-    assert_eq!(log.segments[0].size(), 1_000);
+    assert!(matches!(
+        find_end(&mut log.segments.all_mut()[0], &mut LoadReport::default()),
+        Err(LogError::Io { .. })
+    ));
+    assert_eq!(log.segments.all()[0].size(), 1_000);
 }
 
 #[test]
@@ -33,10 +36,10 @@ fn bytes_that_are_no_batch_are_truncated() {
     for length in [10_u16, 1_000] {
         let directory = tempfile::tempdir().unwrap();
         let mut log = open(directory.path()).unwrap();
-        log.segments[0].write(&vec![0xff; length.into()]).unwrap();
+        log.segments.all_mut()[0].write(&vec![0xff; length.into()]).unwrap();
         let mut report = LoadReport::default();
-        log.find_end(&mut report).unwrap();
-        assert_eq!((report.truncated_bytes, log.segments[0].size()), (u64::from(length), 0));
+        find_end(&mut log.segments.all_mut()[0], &mut report).unwrap();
+        assert_eq!((report.truncated_bytes, log.segments.all()[0].size()), (u64::from(length), 0));
     }
 }
 
@@ -44,13 +47,13 @@ fn bytes_that_are_no_batch_are_truncated() {
 #[test]
 fn a_segment_whose_times_were_not_read_is_indexed_again_or_refused() {
     let directory = tempfile::tempdir().unwrap();
-    let mut log = open(directory.path()).unwrap();
-    let mut old = Segment::open(&log.directory, 0).unwrap();
+    let log = open(directory.path()).unwrap();
+    let mut old = Segment::open(log.segments.directory(), 0).unwrap();
     old.set_size(1_000);
     // The second attempt to read the index would succeed.
     std::fs::write(old.times.path(), [1; 12]).unwrap();
-    log.segments = vec![old, Segment::create(&log.directory, 5).unwrap()];
-    assert!(matches!(log.restore_indexes(), Err(LogError::Io { .. })));
+    let mut segments = [old, Segment::create(log.segments.directory(), 5).unwrap()];
+    assert!(matches!(restore_indexes(&mut segments), Err(LogError::Io { .. })));
 }
 
 #[test]

@@ -192,7 +192,7 @@ fn tombstones_and_markers_wait_for_a_replica_that_is_not_in_sync() {
         log.roll().unwrap();
         log.append_as_leader(&mut record(b"end", Some(b"x")), 0, 5).unwrap();
         log.update_high_watermark(log.end_offset());
-        let mut plan = log.plan_compaction(checkpoint, now_ms).unwrap().unwrap();
+        let mut plan = log.compaction().plan(checkpoint, now_ms).unwrap().unwrap();
         if waits {
             plan.wait_for_replica();
         }
@@ -289,7 +289,7 @@ fn nothing_behind_the_high_watermark_is_touched_in_a_segment_that_reaches_beyond
     assert_eq!(checkpoint, 2);
     let kept: Vec<_> = headers(&log).iter().map(|one| (one.base_offset, one.record_count)).collect();
     assert_eq!(kept, [(1, 1), (2, 1), (3, 1), (4, 1), (5, 1), (6, 1)]);
-    assert_eq!(log.aborted_transactions(0, 7).unwrap().len(), 1);
+    assert_eq!(log.segments().aborted_transactions(0, 7).unwrap().len(), 1);
     assert!(headers(&log).iter().all(|one| !one.has_delete_horizon()));
 }
 
@@ -303,8 +303,8 @@ fn a_pass_whose_log_is_cut_or_begins_later_counts_for_nothing() {
                 .unwrap();
         }
         log.update_high_watermark(40);
-        let plan = log.plan_compaction(None, 1_000).unwrap().unwrap();
-        assert!(log.plan_compaction(None, 1_000).unwrap().is_none(), "one at a time");
+        let plan = log.compaction().plan(None, 1_000).unwrap().unwrap();
+        assert!(log.compaction().plan(None, 1_000).unwrap().is_none(), "one at a time");
         if change == 0 {
             log.truncate_to(35).unwrap();
         } else {
@@ -312,7 +312,7 @@ fn a_pass_whose_log_is_cut_or_begins_later_counts_for_nothing() {
         }
         let before = pairs(&log);
         let result = compact(&plan, &mut OffsetMap::with_budget(1 << 20), &mut |_| true, &mut |group| {
-            log.swap_cleaned(group).map(drop)
+            log.compaction().swap(group).map(drop)
         });
         assert!(matches!(result, Err(CompactionError::Superseded)), "{result:?}");
         assert_eq!(pairs(&log), before);
@@ -320,7 +320,7 @@ fn a_pass_whose_log_is_cut_or_begins_later_counts_for_nothing() {
         let left = std::fs::read_dir(path(directory.path())).unwrap();
         let left: Vec<_> = left.map(|one| one.unwrap().file_name().into_string().unwrap()).collect();
         assert!(left.iter().all(|name| !name.contains("cleaned") && !name.contains("swap")), "{left:?}");
-        assert!(log.plan_compaction(Some(38), 1_000).unwrap().is_some());
+        assert!(log.compaction().plan(Some(38), 1_000).unwrap().is_some());
     }
 }
 
@@ -342,9 +342,9 @@ fn a_damaged_segment_is_named_and_nothing_is_changed() {
     let mut bytes = std::fs::read(&files[1]).unwrap();
     bytes[100] ^= 1;
     std::fs::write(&files[1], bytes).unwrap();
-    let plan = log.plan_compaction(None, 1_000).unwrap().unwrap();
+    let plan = log.compaction().plan(None, 1_000).unwrap().unwrap();
     let error = compact(&plan, &mut OffsetMap::with_budget(1 << 20), &mut |_| true, &mut |group| {
-        log.swap_cleaned(group).map(drop)
+        log.compaction().swap(group).map(drop)
     })
     .unwrap_err();
     let CompactionError::Log(LogError::Corrupt { path, .. }) = error else { panic!("{error}") };
@@ -388,7 +388,7 @@ fn a_pass_that_is_stopped_or_whose_topic_is_deleted_leaves_nothing() {
                 .unwrap();
         }
         log.update_high_watermark(40);
-        let plan = log.plan_compaction(None, 1_000).unwrap().unwrap();
+        let plan = log.compaction().plan(None, 1_000).unwrap().unwrap();
         let mut map = OffsetMap::with_budget(1 << 20);
         let never = &mut |_| panic!("nothing is ready");
         let (place, result) = if delete {
@@ -427,7 +427,7 @@ fn a_pass_leaves_the_next_log_of_the_same_name_alone() {
         };
         let mut log = create(directory.path(), config());
         write(&mut log, 40);
-        let plan = log.plan_compaction(None, 1_000).unwrap().unwrap();
+        let plan = log.compaction().plan(None, 1_000).unwrap().unwrap();
         let (mut old, mut next, mut steps) = (Some(log), None, 0);
         let mut throttle = |_| {
             steps += 1;

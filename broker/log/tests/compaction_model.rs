@@ -52,7 +52,7 @@ fn config() -> LogConfig {
 
 /// What a read_committed reader of the whole log knows in the end.
 fn state(log: &ottla_log::Log) -> BTreeMap<Vec<u8>, Vec<u8>> {
-    let aborted = log.aborted_transactions(0, i64::MAX).unwrap();
+    let aborted = log.segments().aborted_transactions(0, i64::MAX).unwrap();
     let mut state = BTreeMap::new();
     for (offset, key, value) in pairs(log) {
         // A transactional record's value begins with its producer.

@@ -337,9 +337,9 @@ proptest! {
         let mut next = BytesMut::from(&plain(1, 50)[..]);
         set_base_offset(&mut next, end);
         prop_assert_eq!(log.append_as_leader(&mut next, 9, 50).unwrap().first_offset, end);
-        let _ = log.find_time(TimeQuery::AtOrAfter(3));
-        let _ = log.find_time(TimeQuery::Newest);
-        let _ = log.aborted_transactions(0, end);
+        let _ = log.segments().find_time(TimeQuery::AtOrAfter(3));
+        let _ = log.segments().find_time(TimeQuery::Newest);
+        let _ = log.segments().aborted_transactions(0, end);
         let _ = log.read(log.log_start_offset(), 10_000, end, true);
         let _ = log.truncate_to(end / 2);
     }

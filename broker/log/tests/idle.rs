@@ -121,7 +121,7 @@ fn idle_partitions_take_little_memory_and_no_file_handle() {
         assert_eq!(log.read(0, 500, 12, true).unwrap().position, 0);
         log.begin_leader_epoch(1, 12);
         assert_eq!(log.append_as_leader(&mut plain(1, 12), 1, 12).unwrap().first_offset, 12);
-        assert_eq!(log.find_time(TimeQuery::AtOrAfter(12)).unwrap().unwrap().offset, 12);
+        assert_eq!(log.segments().find_time(TimeQuery::AtOrAfter(12)).unwrap().unwrap().offset, 12);
     }
     assert!(open_files() >= files_before + PARTITIONS, "those that are written to have theirs open");
     for log in &mut logs {

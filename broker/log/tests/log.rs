@@ -253,16 +253,19 @@ fn times_are_found_inside_batches() {
         log.append_as_leader(&mut BytesMut::from(&builder.finish().unwrap()[..]), 0, n * 100).unwrap();
     }
     let at = |timestamp| {
-        log.find_time(TimeQuery::AtOrAfter(timestamp)).unwrap().map(|found| (found.offset, found.timestamp))
+        log.segments()
+            .find_time(TimeQuery::AtOrAfter(timestamp))
+            .unwrap()
+            .map(|found| (found.offset, found.timestamp))
     };
     assert_eq!(at(0), Some((0, 0)));
     assert_eq!(at(1), Some((1, 10)));
     assert_eq!(at(4_211), Some((128, 4_220)));
     assert_eq!(at(4_921), None);
-    let last = log.find_time(TimeQuery::Newest).unwrap().unwrap();
+    let last = log.segments().find_time(TimeQuery::Newest).unwrap().unwrap();
     assert_eq!((last.offset, last.timestamp), (149, 4_920));
     // Clients can make a batch take seconds to decompress. Nothing else may wait for that, so it needs neither the log nor its files.
-    let Timed::Batch(batch) = log.timed_batch(TimeQuery::AtOrAfter(4_211), 0).unwrap() else {
+    let Timed::Batch(batch) = log.segments().timed_batch(TimeQuery::AtOrAfter(4_211), 0).unwrap() else {
         panic!("a batch")
     };
     drop((log, directory));

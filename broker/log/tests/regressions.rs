@@ -46,11 +46,11 @@ fn aborted_transactions_survive_a_crash_behind_a_later_snapshot() {
     log.append_as_leader(&mut abort(9), 0, 5).unwrap();
     log.roll().unwrap();
     log.append_as_leader(&mut plain(1, 6), 0, 6).unwrap();
-    let before = log.aborted_transactions(0, 3).unwrap();
+    let before = log.segments().aborted_transactions(0, 3).unwrap();
     assert_eq!(before.len(), 1);
     drop(log);
     let log = open(directory.path(), OpenOptions::default());
-    assert_eq!(log.aborted_transactions(0, 3).unwrap(), before);
+    assert_eq!(log.segments().aborted_transactions(0, 3).unwrap(), before);
 }
 
 /// As Kafka has it: without another open transaction the last stable offset of an abort is the one behind its marker.
@@ -60,7 +60,7 @@ fn an_abort_notes_the_last_stable_offset_behind_it() {
     let mut log = create(directory.path(), config());
     log.append_as_leader(&mut transactional(9, 0, b"k", b"v"), 0, 5).unwrap();
     log.append_as_leader(&mut abort(9), 0, 5).unwrap();
-    assert_eq!(log.aborted_transactions(0, 2).unwrap()[0].last_stable_offset, 2);
+    assert_eq!(log.segments().aborted_transactions(0, 2).unwrap()[0].last_stable_offset, 2);
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn times_are_found_without_time_indexes() {
         std::fs::remove_file(file).unwrap();
     }
     let log = open(directory.path(), clean(60));
-    assert_eq!(log.find_time(TimeQuery::AtOrAfter(3)).unwrap().map(|found| found.offset), Some(3));
+    assert_eq!(log.segments().find_time(TimeQuery::AtOrAfter(3)).unwrap().map(|found| found.offset), Some(3));
 }
 
 #[test]
@@ -277,8 +277,9 @@ fn a_flipped_byte_in_any_cache_changes_nothing_after_a_crash() {
     log.roll().unwrap();
     log.append_as_leader(&mut plain(1, 11), 3, 11).unwrap();
     let observe = |log: &Log| {
-        let aborted = log.aborted_transactions(0, 40).unwrap();
-        let times: Vec<_> = (0..12).map(|time| log.find_time(TimeQuery::AtOrAfter(time)).unwrap()).collect();
+        let aborted = log.segments().aborted_transactions(0, 40).unwrap();
+        let times: Vec<_> =
+            (0..12).map(|time| log.segments().find_time(TimeQuery::AtOrAfter(time)).unwrap()).collect();
         (
             common::pairs(log),
             aborted,

@@ -77,7 +77,8 @@ fn check(root: &std::path::Path, told: i64) -> i64 {
                 assert_eq!(record.offset, next);
                 assert_eq!(record.value.as_deref(), Some(&value(next)[..]), "offset {next}");
                 assert!(
-                    log.find_time(TimeQuery::AtOrAfter(next))
+                    log.segments()
+                        .find_time(TimeQuery::AtOrAfter(next))
                         .unwrap()
                         .is_some_and(|found| found.offset == next)
                 );

@@ -96,9 +96,9 @@ fuzz_target!(|data: &[u8]| {
     let Ok((mut log, _)) = Log::open(&path, config.clone(), options) else { return };
     check(&log, how & (16 | 32) == 0);
     let end = log.end_offset();
-    drop(log.find_time(TimeQuery::AtOrAfter(1)));
-    drop(log.find_time(TimeQuery::Newest));
-    drop(log.aborted_transactions(0, end));
+    drop(log.segments().find_time(TimeQuery::AtOrAfter(1)));
+    drop(log.segments().find_time(TimeQuery::Newest));
+    drop(log.segments().aborted_transactions(0, end));
     let _ = log.last_stable_offset(end);
     if let Ok(info) = log.append_as_leader(&mut batch(9), 9, 9) {
         assert_eq!(info.first_offset, end);

@@ -2,11 +2,11 @@
 //!
 //! A pass has four steps. It never holds the lock of the log while it reads or writes data:
 //!
-//! 1. [`crate::Log::plan_compaction`], under the lock: chooses the segments and the last offset.
+//! 1. [`Compaction::plan`], under the lock: chooses the segments and the last offset.
 //! 2. [`compact`], without the lock: reads the *dirty* part (everything that no pass has read yet) into an [`OffsetMap`]. Then it
 //!    rewrites the segments from the first one on, one group at a time, into `.cleaned` files.
-//! 3. [`crate::Log::swap_cleaned`], under the lock, for each group: replaces the old segments with the new one.
-//! 4. [`crate::Log::finish_compaction`], under the lock: stores the new first dirty offset for the checkpoint.
+//! 3. [`Compaction::swap`], under the lock, for each group: replaces the old segments with the new one.
+//! 4. [`Compaction::finish`], under the lock: stores the new first dirty offset for the checkpoint.
 //!
 //! If the log was truncated or its start moved between steps 1 and 3, the pass ends with [`CompactionError::Superseded`] and the
 //! new segment is not used.
@@ -34,13 +34,34 @@ mod rewrite;
 mod swap;
 mod transactions;
 
+use std::sync::Arc;
+
 pub use offset_map::{OffsetMap, SLOT_BYTES};
-pub(crate) use plan::Running;
+pub(crate) use plan::CompactionState;
 pub use plan::{Cleanable, CompactionPlan};
 pub use rewrite::{CleanedGroup, CompactionReport, compact};
 pub(crate) use swap::finish_swaps;
 
+use crate::config::LogConfig;
 use crate::error::LogError;
+use crate::health::Health;
+use crate::producer_state::ProducerState;
+use crate::segments::Segments;
+
+/// The steps of a pass that need the log, and so its lock. [`crate::Log::compaction`] gives it.
+#[derive(Debug)]
+pub struct Compaction<'a> {
+    pub(crate) state: &'a mut CompactionState,
+    pub(crate) segments: &'a mut Segments,
+    pub(crate) config: &'a Arc<LogConfig>,
+    pub(crate) producers: &'a ProducerState,
+    /// Offsets of the snapshots of producers.
+    pub(crate) snapshots: &'a [i64],
+    pub(crate) health: &'a Arc<Health>,
+    /// The last stable offset.
+    pub(crate) stable_offset: i64,
+    pub(crate) generation: u64,
+}
 
 /// Called with the bytes that were read or written since the last call; it may wait (`log.cleaner.io.max.bytes.per.second`).
 /// `false` ends the pass: the broker stops, or the log is about to be deleted.

@@ -6,14 +6,14 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::{RwLock, RwLockReadGuard};
 
-use super::CompactionError;
 use super::rewrite::CompactionReport;
+use super::{Compaction, CompactionError};
 use crate::config::LogConfig;
 use crate::error::LogError;
 use crate::health::Health;
-use crate::log::Log;
 use crate::segment::Segment;
 use crate::segment_file::SegmentFile;
+use crate::segments::Segments;
 
 /// For a replica that is not in sync, tombstones and markers stay for so much longer. A replica may be away for good, and applications that
 /// use transactions write markers all the time.
@@ -36,6 +36,60 @@ pub struct Cleanable {
     pub must: bool,
     /// The policy asks for it, and the ratio or the lag is reached.
     pub is_due: bool,
+}
+
+impl Cleanable {
+    /// `first_dirty` comes from [`CompactionState::first_dirty`], and `stable_offset` is the last stable offset.
+    pub(crate) fn of(
+        segments: &Segments,
+        config: &LogConfig,
+        first_dirty: i64,
+        stable_offset: i64,
+        now_ms: i64,
+    ) -> Result<Self, LogError> {
+        let active_base = segments.active().map_or(0, Segment::base_offset);
+        let start = segments.log_start_offset();
+        // One that lies outside is not of this log.
+        let first_dirty = if (start..=active_base).contains(&first_dirty) { first_dirty } else { start };
+        let inactive = segments.closed();
+        let dirty_at = segments.index_of(first_dirty).min(inactive.len());
+        let lag_ms = config.min_compaction_lag_ms;
+        let too_young =
+            |segment: &&Segment| lag_ms > 0 && segment.max_timestamp > now_ms.saturating_sub(lag_ms);
+        let end = stable_offset
+            .min(active_base)
+            .min(inactive[dirty_at..].iter().find(too_young).map_or(active_base, Segment::base_offset))
+            .max(first_dirty);
+        let in_range = |from: i64, to: i64| {
+            let segments =
+                inactive.iter().filter(move |one| one.base_offset() >= from && one.base_offset() < to);
+            segments.map(Segment::size).sum::<u64>()
+        };
+        let first_dirty_base = inactive.get(dirty_at).map_or(active_base, Segment::base_offset);
+        let first_base = segments.first_base_offset();
+        let dirty_bytes = if end > first_dirty { in_range(first_dirty_base, end) } else { 0 };
+        let clean_bytes = in_range(first_base, first_dirty_base);
+        let total = clean_bytes + dirty_bytes;
+        let ratio = if total == 0 { 0.0 } else { dirty_bytes as f64 / total as f64 };
+        let must = dirty_bytes > 0 && lag_has_passed(config, &inactive[dirty_at..], now_ms)?;
+        let is_due = config.compacts && dirty_bytes > 0 && (must || ratio > config.min_cleanable_dirty_ratio);
+        Ok(Self { first_dirty, end, clean_bytes, dirty_bytes, ratio, must, is_due })
+    }
+}
+
+/// Whether a dirty record is older than `max.compaction.lag.ms` (KIP-354), by the first batch of each segment.
+fn lag_has_passed(config: &LogConfig, dirty: &[Segment], now_ms: i64) -> Result<bool, LogError> {
+    let lag_ms = config.max_compaction_lag_ms.max(config.min_compaction_lag_ms);
+    if lag_ms == i64::MAX {
+        return Ok(false);
+    }
+    for segment in dirty {
+        let first = segment.first_time()?;
+        if first.is_some_and(|first| first >= 0 && now_ms.saturating_sub(first) > lag_ms) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// The last thing a producer wrote, which must stay.
@@ -100,99 +154,67 @@ impl Pass {
     }
 }
 
-/// The log's end of its pass, if there is one.
-#[derive(Debug, Default)]
-pub(crate) struct Running(Weak<Pass>);
+/// What a log remembers of compaction.
+#[derive(Debug)]
+pub(crate) struct CompactionState {
+    /// Since the log was opened, compaction has not processed records from this offset on.
+    first_dirty_max: i64,
+    /// The pass that is under way, if there is one.
+    pass: Weak<Pass>,
+}
 
-impl Running {
+impl CompactionState {
+    pub(crate) fn new(first_dirty_max: i64) -> Self {
+        Self { first_dirty_max, pass: Weak::new() }
+    }
+
+    /// See [`crate::Log::first_dirty`].
+    pub(crate) fn first_dirty(&self, checkpoint: i64) -> i64 {
+        checkpoint.min(self.first_dirty_max)
+    }
+
+    /// The next pass must not take the records that are appended after a cut for old ones.
+    pub(crate) fn note_cut(&mut self, offset: i64) {
+        self.first_dirty_max = self.first_dirty_max.min(offset);
+    }
+
+    /// The log has taken the place of another one. What compaction has done there says nothing of this one.
+    pub(crate) fn start_over(&mut self, log_start_offset: i64) {
+        self.first_dirty_max = log_start_offset;
+    }
+
     pub(crate) fn is_under_way(&self) -> bool {
-        self.0.strong_count() > 0
+        self.pass.strong_count() > 0
     }
 
     /// On return the pass uses no name in the log's directory any more. To be called before that is renamed.
-    pub(crate) fn end(&self) {
-        if let Some(pass) = self.0.upgrade() {
+    pub(crate) fn end_pass(&self) {
+        if let Some(pass) = self.pass.upgrade() {
             *pass.has_left.write() = true;
         }
     }
 }
 
-impl Drop for Running {
+impl Drop for CompactionState {
     /// The log is closed. Another log that opens here can now use the file names.
     fn drop(&mut self) {
-        self.end();
+        self.end_pass();
     }
 }
 
-impl Log {
-    /// The first offset that no pass has seen, by an entry of `cleaner-offset-checkpoint`. The entry may be older than a truncation, and
-    /// then it would take new records for old ones.
-    pub fn first_dirty(&self, checkpoint: i64) -> i64 {
-        checkpoint.min(self.first_dirty_max)
-    }
-
-    /// How much there is to compact. `first_dirty` is the log's entry in `cleaner-offset-checkpoint`; none: nothing was ever
-    /// compacted.
-    pub fn cleanable(&self, first_dirty: Option<i64>, now_ms: i64) -> Result<Cleanable, LogError> {
-        let active_base = self.segments.last().map_or(0, Segment::base_offset);
-        let start = self.log_start_offset;
-        let first_dirty = self.first_dirty(first_dirty.unwrap_or(start));
-        // One that lies outside is not of this log.
-        let first_dirty = if (start..=active_base).contains(&first_dirty) { first_dirty } else { start };
-        let inactive = &self.segments[..self.segments.len().saturating_sub(1)];
-        let dirty_at = self.segment_of(first_dirty).min(inactive.len());
-        let lag_ms = self.config.min_compaction_lag_ms;
-        let too_young =
-            |segment: &&Segment| lag_ms > 0 && segment.max_timestamp > now_ms.saturating_sub(lag_ms);
-        let end = self
-            .last_stable_offset(self.high_watermark)
-            .min(active_base)
-            .min(inactive[dirty_at..].iter().find(too_young).map_or(active_base, Segment::base_offset))
-            .max(first_dirty);
-        let in_range = |from: i64, to: i64| {
-            let segments =
-                inactive.iter().filter(move |one| one.base_offset() >= from && one.base_offset() < to);
-            segments.map(Segment::size).sum::<u64>()
-        };
-        let first_dirty_base = inactive.get(dirty_at).map_or(active_base, Segment::base_offset);
-        let first_base = self.segments.first().map_or(0, Segment::base_offset);
-        let dirty_bytes = if end > first_dirty { in_range(first_dirty_base, end) } else { 0 };
-        let clean_bytes = in_range(first_base, first_dirty_base);
-        let total = clean_bytes + dirty_bytes;
-        let ratio = if total == 0 { 0.0 } else { dirty_bytes as f64 / total as f64 };
-        let must = dirty_bytes > 0 && self.lag_has_passed(&inactive[dirty_at..], now_ms)?;
-        let is_due = self.config.compacts
-            && dirty_bytes > 0
-            && (must || ratio > self.config.min_cleanable_dirty_ratio);
-        Ok(Cleanable { first_dirty, end, clean_bytes, dirty_bytes, ratio, must, is_due })
-    }
-
-    /// Whether a dirty record is older than `max.compaction.lag.ms` (KIP-354), by the first batch of each segment.
-    fn lag_has_passed(&self, dirty: &[Segment], now_ms: i64) -> Result<bool, LogError> {
-        let lag_ms = self.config.max_compaction_lag_ms.max(self.config.min_compaction_lag_ms);
-        if lag_ms == i64::MAX {
-            return Ok(false);
-        }
-        for segment in dirty {
-            let first = segment.first_time()?;
-            if first.is_some_and(|first| first >= 0 && now_ms.saturating_sub(first) > lag_ms) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
-    /// A pass over what [`Self::cleanable`] says; none if there is nothing, or another pass is under way.
-    pub fn plan_compaction(
+impl Compaction<'_> {
+    /// A pass over what [`crate::Log::cleanable`] says; none if there is nothing, or another pass is under way.
+    pub fn plan(
         &mut self,
         first_dirty: Option<i64>,
         now_ms: i64,
     ) -> Result<Option<CompactionPlan>, LogError> {
-        let cleanable = self.cleanable(first_dirty, now_ms)?;
-        if cleanable.dirty_bytes == 0 || self.compaction.is_under_way() {
+        let first_dirty = self.state.first_dirty(first_dirty.unwrap_or(self.segments.log_start_offset()));
+        let cleanable = Cleanable::of(self.segments, self.config, first_dirty, self.stable_offset, now_ms)?;
+        if cleanable.dirty_bytes == 0 || self.state.is_under_way() {
             return Ok(None);
         }
-        let sources = self.segments.windows(2).take_while(|pair| pair[0].base_offset() < cleanable.end);
+        let sources = self.segments.all().windows(2).take_while(|pair| pair[0].base_offset() < cleanable.end);
         let sources: Vec<Source> = sources
             .map(|pair| Source {
                 base_offset: pair[0].base_offset(),
@@ -207,31 +229,36 @@ impl Log {
         });
         let pass = Arc::new(Pass::default());
         let plan = CompactionPlan {
-            directory: Arc::clone(&self.directory),
-            config: Arc::clone(&self.config),
+            directory: Arc::clone(self.segments.directory()),
+            config: Arc::clone(self.config),
             sources,
-            transaction_indexes: self.segments.iter().map(|one| one.transactions.file().clone()).collect(),
+            transaction_indexes: self
+                .segments
+                .all()
+                .iter()
+                .map(|one| one.transactions.file().clone())
+                .collect(),
             producers: producers.collect(),
-            snapshots: self.snapshots.clone(),
+            snapshots: self.snapshots.to_vec(),
             first_dirty: cleanable.first_dirty,
             end: cleanable.end,
             now_ms,
             expired_ms: now_ms,
             generation: self.generation,
             pass: Arc::clone(&pass),
-            health: Arc::clone(&self.health),
+            health: Arc::clone(self.health),
         };
-        self.compaction = Running(Arc::downgrade(&pass));
+        self.state.pass = Arc::downgrade(&pass);
         Ok(Some(plan))
     }
 
     /// A pass came to its end: gives the entry for `cleaner-offset-checkpoint`. None: the log was cut meanwhile, and what the
-    /// checkpoint has stays (unless it lies beyond the cut, see [`Self::cleanable`]).
-    pub fn finish_compaction(&mut self, plan: CompactionPlan, report: &CompactionReport) -> Option<i64> {
+    /// checkpoint has stays (unless it lies beyond the cut, see [`crate::Log::cleanable`]).
+    pub fn finish(&mut self, plan: CompactionPlan, report: &CompactionReport) -> Option<i64> {
         if plan.generation != self.generation {
             return None;
         }
-        self.first_dirty_max = i64::MAX;
+        self.state.first_dirty_max = i64::MAX;
         Some(report.first_dirty)
     }
 }

@@ -12,62 +12,60 @@
 
 use std::path::{Path, PathBuf};
 
-use super::CompactionError;
 use super::rewrite::CleanedGroup;
+use super::{Compaction, CompactionError};
 use crate::batch_reader::BatchReader;
 use crate::error::LogError;
 use crate::fs;
-use crate::log::Log;
 use crate::segment::{SWAP, Segment, file_name, retired_name};
 
 /// The files of a segment besides its data.
 const INDEXES: [&str; 3] = ["index", "timeindex", "txnindex"];
 
-impl Log {
+impl Compaction<'_> {
     /// Puts a new segment into the place of those that it was made of. Gives the old files, renamed to `.deleted`, for the
     /// removal after `file.delete.delay.ms`.
-    pub fn swap_cleaned(&mut self, mut cleaned: CleanedGroup) -> Result<Vec<PathBuf>, CompactionError> {
-        self.check_usable()?;
-        let from = self.segments.iter().position(|segment| {
+    pub fn swap(&mut self, mut cleaned: CleanedGroup) -> Result<Vec<PathBuf>, CompactionError> {
+        self.health.check(self.segments.directory())?;
+        let from = self.segments.all().iter().position(|segment| {
             cleaned.sources.first().is_some_and(|source| source.base_offset == segment.base_offset())
         });
         let (Some(from), true) = (from, cleaned.generation == self.generation) else {
             return Err(CompactionError::Superseded);
         };
         let to = from + cleaned.sources.len();
-        let is_same = self.segments.get(from..to).is_some_and(|segments| {
-            to < self.segments.len()
+        let is_same = self.segments.all().get(from..to).is_some_and(|segments| {
+            to < self.segments.all().len()
                 && segments.iter().zip(&cleaned.sources).all(|(segment, source)| {
                     segment.base_offset() == source.base_offset && segment.size() == source.size
                 })
         });
         // Also for a single segment: it keeps its name, but the list has its size too.
         if is_same {
-            self.forget_segments()?;
+            self.segments.list().forget()?;
         }
         let Some(segment) = cleaned.segment.take_if(|_| is_same) else {
             return Err(CompactionError::Superseded);
         };
-        let base = segment.base_offset();
+        let (directory, base) = (self.segments.directory(), segment.base_offset());
         let commit = || -> Result<(), LogError> {
             for extension in INDEXES {
-                let name = file_name(&self.directory, base, extension);
+                let name = file_name(directory, base, extension);
                 fs::rename(&fs::with_suffix(&name, crate::segment::CLEANED), &fs::with_suffix(&name, SWAP))?;
             }
-            fs::sync_directory(&self.directory)?;
-            let name = file_name(&self.directory, base, "log");
+            fs::sync_directory(directory)?;
+            let name = file_name(directory, base, "log");
             fs::rename(&fs::with_suffix(&name, crate::segment::CLEANED), &fs::with_suffix(&name, SWAP))?;
-            fs::sync_directory(&self.directory)
+            fs::sync_directory(directory)
         };
-        let committed = commit();
-        self.cut_short(committed, "cannot start replacing the compacted segments")?;
+        self.health.cut_short(commit(), directory, "cannot start replacing the compacted segments")?;
         // After an error from here on, there are files of both versions. Only opening the log again can repair that.
         let others: Vec<i64> = cleaned.sources[1..].iter().map(|source| source.base_offset).collect();
-        let removed = finish(&self.directory, base, &others)
-            .and_then(|removed| Ok((removed, Segment::open(&self.directory, base)?)));
-        let (removed, new) = self.cut_short(removed, "replacing the compacted segments was interrupted")?;
-        self.segments.splice(from..to, [new]);
-        self.list_segments()?;
+        let removed = finish(directory, base, &others)
+            .and_then(|removed| Ok((removed, Segment::open(directory, base)?)));
+        let (removed, new) =
+            self.health.cut_short(removed, directory, "replacing the compacted segments was interrupted")?;
+        self.segments.replace(from..to, new)?;
         Ok(removed)
     }
 }

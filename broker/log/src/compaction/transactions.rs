@@ -182,11 +182,11 @@ mod tests {
                 let (first_offset, last_offset) = (start + n, start + 19 - n);
                 let last_stable_offset = if n == 0 { last_offset + 1 } else { start };
                 let aborted = Aborted { producer_id: n, first_offset, last_offset, last_stable_offset };
-                log.segments[usize::from(last_offset > 35)].transactions.push(aborted).unwrap();
+                log.segments.all_mut()[usize::from(last_offset > 35)].transactions.push(aborted).unwrap();
             }
             begun.extend(start..start + 10);
         }
-        let plan = log.plan_compaction(None, 5).unwrap().unwrap();
+        let plan = log.compaction().plan(None, 5).unwrap().unwrap();
         let (mut walk, mut read) = (Transactions::new(0), Vec::new());
         while walk.read_until < i64::MAX {
             walk.read_ahead(&plan, 2).unwrap();

@@ -128,7 +128,7 @@ impl Run {
 
     /// Whether the log is worth another step.
     pub(super) fn can_go_on(&self) -> bool {
-        self.log.as_ref().is_some_and(|log| log.check_usable().is_ok())
+        self.log.as_ref().is_some_and(Log::is_usable)
     }
 
     /// One step. What is known afterwards is noted among the changes.
@@ -267,15 +267,15 @@ impl Run {
     fn compact(&mut self, slots: usize) -> Result<(), LogError> {
         let (first_dirty, now_ms) = (self.first_dirty, self.now_ms);
         let log = self.log()?;
-        let Some(plan) = log.plan_compaction(first_dirty, now_ms)? else { return Ok(()) };
+        let Some(plan) = log.compaction().plan(first_dirty, now_ms)? else { return Ok(()) };
         let mut map = OffsetMap::with_budget(slots * crate::compaction::SLOT_BYTES);
         let result = compact(&plan, &mut map, &mut |_| true, &mut |group| {
-            let removed = log.swap_cleaned(group)?;
+            let removed = log.compaction().swap(group)?;
             Ok(remove_files(&removed)?)
         });
         match result {
             Ok(report) => {
-                self.first_dirty = self.log()?.finish_compaction(plan, &report);
+                self.first_dirty = self.log()?.compaction().finish(plan, &report);
                 Ok(())
             }
             Err(CompactionError::Log(error)) => Err(error),

@@ -85,15 +85,15 @@ pub(crate) fn commit(producer_id: i64) -> BytesMut {
 
 /// One whole pass; gives the first dirty offset.
 pub(crate) fn compact_all(log: &mut Log, first_dirty: Option<i64>, now_ms: i64, map_bytes: usize) -> i64 {
-    let plan = log.plan_compaction(first_dirty, now_ms).unwrap().expect("nothing to compact");
+    let plan = log.compaction().plan(first_dirty, now_ms).unwrap().expect("nothing to compact");
     carry_out(log, plan, map_bytes)
 }
 
 pub(crate) fn carry_out(log: &mut Log, plan: CompactionPlan, map_bytes: usize) -> i64 {
     let mut map = OffsetMap::with_budget(map_bytes);
     let report =
-        compact(&plan, &mut map, &mut |_| true, &mut |group| log.swap_cleaned(group).map(drop)).unwrap();
-    log.finish_compaction(plan, &report).unwrap()
+        compact(&plan, &mut map, &mut |_| true, &mut |group| log.compaction().swap(group).map(drop)).unwrap();
+    log.compaction().finish(plan, &report).unwrap()
 }
 
 /// Every data record: offset, key, value.

@@ -260,7 +260,7 @@ impl Cleaner {
         let mut swap = |group| {
             let mut state = partition.lock();
             let log = state.log.as_mut().ok_or(CompactionError::Superseded)?;
-            let old = log.swap_cleaned(group)?;
+            let old = log.compaction().swap(group)?;
             drop(state);
             self.manager.directories().delete_later(
                 self.manager.shared(),
@@ -272,7 +272,7 @@ impl Cleaner {
         let report = compact(&plan, map, &mut throttle, &mut swap)?;
         let mut state = partition.lock();
         let log = state.log.as_mut().ok_or(CompactionError::Superseded)?;
-        Ok(log.finish_compaction(plan, &report).map(|next| (next, report)))
+        Ok(log.compaction().finish(plan, &report).map(|next| (next, report)))
     }
 
     fn plan(
@@ -281,7 +281,7 @@ impl Cleaner {
     ) -> Result<Option<CompactionPlan>, CompactionError> {
         let mut state = partition.lock();
         let log = state.log.as_mut().ok_or(CompactionError::Superseded)?;
-        Ok(log.plan_compaction(first_dirty, Clock::steady_wall_ms())?)
+        Ok(log.compaction().plan(first_dirty, Clock::steady_wall_ms())?)
     }
 
     /// Writes the checkpoint of the partition's directory.

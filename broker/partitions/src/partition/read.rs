@@ -356,7 +356,9 @@ impl Reader<'_> {
                     // Not to know what was aborted is no reason to say that nothing was.
                     let aborted = match slice.length {
                         0 => Ok(Vec::new()),
-                        _ => log.aborted_transactions(fetch.offset, slice.next_offset_max.min(end)),
+                        _ => {
+                            log.segments().aborted_transactions(fetch.offset, slice.next_offset_max.min(end))
+                        }
                     };
                     let aborted = match aborted {
                         Ok(aborted) => aborted,
@@ -519,7 +521,7 @@ impl Reader<'_> {
                 Searched::NotBefore(offset) => go_on(offset),
             };
         }
-        let timed = log.timed_batch(time, from).map_err(|error| error.code())?;
+        let timed = log.segments().timed_batch(time, from).map_err(|error| error.code())?;
         drop(state);
         let batch = match timed {
             Timed::Batch(batch) => batch,

@@ -212,7 +212,7 @@ pub(super) fn source(
             return Ok(None);
         }
         let end_offset = slice.next_offset_max;
-        let aborted = log.aborted_transactions(first_offset, end_offset)?;
+        let aborted = log.segments().aborted_transactions(first_offset, end_offset)?;
         if aborted.len() > ABORTED_MAX && bytes_max > 0 {
             bytes_max = slice.length.min(bytes_max) / 2;
             continue;
@@ -223,7 +223,7 @@ pub(super) fn source(
             last_offset: one.last_offset,
         });
         let now_ms = Clock::steady_wall_ms();
-        let segment = log.summaries(now_ms).find(|segment| segment.end_offset >= end_offset);
+        let segment = log.segments().summaries(now_ms).find(|segment| segment.end_offset >= end_offset);
         let footer = Footer {
             topic: partition.topic().to_string(),
             newest_ms: segment.map_or(now_ms, |segment| segment.newest_ms),

@@ -87,7 +87,7 @@ pub(crate) fn log_start(log: &Log, tier: Option<&ReplicaTier>) -> i64 {
 }
 
 pub(super) fn spans(log: &Log, now_ms: i64) -> Vec<Span> {
-    let spans = log.summaries(now_ms).map(|segment| Span {
+    let spans = log.segments().summaries(now_ms).map(|segment| Span {
         first_offset: segment.base_offset,
         end_offset: segment.end_offset,
         bytes: segment.size_bytes,
@@ -132,8 +132,8 @@ impl ReplicaTier {
     }
 
     fn read(log: &mut Log, rules: TierRules, recovered: &Recovered) -> Box<Self> {
-        let read = |file| {
-            let read = log.read_tier_file(file).map_err(|error| error.to_string()).and_then(|bytes| {
+        let read = |file: TierFile| {
+            let read = file.read(log.directory()).map_err(|error| error.to_string()).and_then(|bytes| {
                 bytes
                     .map(|bytes| TierIndex::from_bytes(&bytes))
                     .transpose()
@@ -213,11 +213,11 @@ impl ReplicaTier {
         }
         self.is_unsaved = true;
         let start = TierIndex::new(self.index.generation(), self.index.log_start_offset()).to_bytes();
-        let save_start = |()| match log.read_tier_file(TierFile::Start) {
+        let save_start = |()| match TierFile::Start.read(log.directory()) {
             Ok(Some(saved)) if saved == start => Ok(()),
-            _ => log.write_tier_file(TierFile::Start, &start),
+            _ => TierFile::Start.write(log.directory(), &start),
         };
-        match log.write_tier_file(TierFile::Index, &self.index.to_bytes()).and_then(save_start) {
+        match TierFile::Index.write(log.directory(), &self.index.to_bytes()).and_then(save_start) {
             Err(error) if error.is_passing() => Ok(()),
             written => written.map(|()| self.is_unsaved = false),
         }
@@ -276,7 +276,7 @@ impl ReplicaTier {
             }
             (_, None) => {
                 *tier = None;
-                Some(log.remove_tier_files())
+                Some(TierFile::remove_all(log.directory()))
             }
             (_, Some(rules)) => {
                 let index = TierIndex::new(rules.generation, log.log_start_offset());

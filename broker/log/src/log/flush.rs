@@ -1,0 +1,136 @@
+//! The steps of a flush that need the log. [`crate::flush`] explains them.
+
+use super::Log;
+use crate::error::LogError;
+use crate::flush::FlushTicket;
+
+impl Log {
+    /// Everything before this offset is on disk. It goes back when the log is truncated.
+    pub fn recovery_point(&self) -> i64 {
+        self.flushes.recovery_point()
+    }
+
+    /// Whether it has records and was never synced: not even its directory's name may be on disk.
+    pub fn is_young(&self) -> bool {
+        self.flushes.is_new() && self.end_offset() > 0
+    }
+
+    /// Whether a flush is worth its cost, although no setting asks for it: recovery would have to read all these closed segments,
+    /// and the snapshots from before them have to stay.
+    pub fn has_unsynced_segments(&self) -> bool {
+        self.flushes.has_unsynced_segments(&self.segments)
+    }
+
+    /// Records that were appended since the last flush began.
+    pub fn unflushed_records(&self) -> i64 {
+        self.flushes.unflushed_records()
+    }
+
+    /// Collects what is not on disk yet.
+    pub fn begin_flush(&mut self) -> Result<FlushTicket, LogError> {
+        self.flushes.begin(&mut self.segments, &mut self.epochs, &self.health)
+    }
+
+    /// The flush of a young log, which no setting has asked for. It leaves the recovery point where it is, so that recovery treats the
+    /// log like any other that was never flushed: a damaged end is a torn write, as in Kafka.
+    pub fn begin_first_flush(&mut self) -> Result<FlushTicket, LogError> {
+        Ok(self.begin_flush()?.with_target(self.recovery_point()))
+    }
+
+    /// Whether a flush was begun with this log, and not with one that was here before it.
+    pub fn has_begun(&self, ticket: &FlushTicket) -> bool {
+        ticket.is_of(&self.health)
+    }
+
+    /// Takes note of a flush that has succeeded; gives the offset up to which everything is on disk.
+    pub fn finish_flush(&mut self, ticket: FlushTicket) -> Result<i64, LogError> {
+        self.health.check(self.directory())?;
+        if !self.has_begun(&ticket) {
+            return Ok(self.recovery_point());
+        }
+        self.flushes.finish(&ticket, self.segments.directory(), &mut self.epochs)
+    }
+
+    /// Syncs what is not on disk yet; gives the offset up to which everything is.
+    pub fn flush(&mut self) -> Result<i64, LogError> {
+        let ticket = self.flushes.sync_now(&mut self.segments, &mut self.epochs, &self.health)?;
+        self.finish_flush(ticket)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+    use ottla_wire::records::{BatchBuilder, BatchOptions};
+    use uuid::Uuid;
+
+    use crate::config::LogConfig;
+    use crate::fs::faults::{Made, Watcher, unwatch, watch};
+    use crate::log::Log;
+
+    fn append(log: &mut Log, leader_epoch: i32) {
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.add(5, None, Some(b"value"), &[]).unwrap();
+        log.append_as_leader(&mut BytesMut::from(&builder.finish().unwrap()[..]), leader_epoch, 5).unwrap();
+    }
+
+    fn flushed_log(directory: &tempfile::TempDir) -> Log {
+        let mut log =
+            Log::create(&directory.path().join("t-0"), Uuid::nil(), LogConfig::default(), 0).unwrap();
+        append(&mut log, 0);
+        log.flush().unwrap();
+        log
+    }
+
+    /// The names of the files and directories that some work syncs.
+    fn synced_by<T>(work: impl FnOnce() -> T) -> Vec<String> {
+        watch(Watcher::default());
+        work();
+        let name = |change| match change {
+            Made::Sync(path) | Made::SyncDirectory(path) => Some(path.file_name()?.to_str()?.to_owned()),
+            _ => None,
+        };
+        unwatch().made.into_iter().filter_map(name).collect()
+    }
+
+    const DATA: &str = "00000000000000000000.log";
+
+    #[test]
+    fn a_flush_syncs_the_directory_only_if_names_may_have_changed() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut log = flushed_log(&directory);
+        let next_flush = |log: &mut Log| {
+            append(log, 0);
+            synced_by(|| log.flush().unwrap())
+        };
+        assert_eq!(next_flush(&mut log), [DATA]);
+        log.truncate_to(1).unwrap();
+        assert_eq!(next_flush(&mut log), [DATA, "t-0"]);
+        assert_eq!(next_flush(&mut log), [DATA, "t-0"], "the last flush has removed the note of the cut");
+        assert_eq!(next_flush(&mut log), [DATA]);
+    }
+
+    #[test]
+    fn a_new_epoch_is_synced_without_the_lock_and_also_by_a_flush_that_overtakes() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut log = flushed_log(&directory);
+        append(&mut log, 1);
+        assert!(synced_by(|| log.begin_flush().unwrap()).is_empty());
+        assert_eq!(synced_by(|| log.flush().unwrap()), [DATA, "leader-epoch-checkpoint", "t-0"]);
+        assert!(log.begin_flush().unwrap().is_empty());
+    }
+
+    #[test]
+    fn a_flush_that_overtakes_syncs_the_snapshots_of_the_earlier_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut log = flushed_log(&directory);
+        let snapshot = directory.path().join("t-0/00000000000000000001.snapshot");
+        std::fs::write(&snapshot, b"").unwrap();
+        log.flushes.note_snapshot(snapshot);
+        let earlier = log.begin_flush().unwrap();
+        append(&mut log, 0);
+        assert_eq!(synced_by(|| log.flush().unwrap()), [DATA, "00000000000000000001.snapshot", "t-0"]);
+        drop(earlier);
+        assert!(log.begin_flush().unwrap().is_empty());
+    }
+}
