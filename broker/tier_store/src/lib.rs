@@ -5,9 +5,11 @@
 //! |---|---|
 //! | `options` | the properties of a node |
 //! | `clients` | S3, Google Cloud Storage, Azure and folders, with their credentials |
-//! | `store` | the store's own threads, its limits and its counters |
-//! | `objects` | single requests: read, list, delete |
-//! | `upload` | turns a range of a log file into an object |
+//! | `store` | holds the parts below |
+//! | `threads`, `counters` | the store's own threads, and what it counts |
+//! | `bucket` | sends single requests, and notices outages |
+//! | `objects` | lists, checks and deletes the objects of partitions |
+//! | `upload` | turns ranges of log files into objects |
 //! | `shared` | the objects that the partitions of a topic share |
 //! | `owner` | lets only one cluster change the store |
 //! | `notes` | what a cluster notes about itself, for a recovery |
@@ -20,8 +22,10 @@
 //! Nothing here runs on the threads that serve clients, except look-ups in the cache (T7). This crate knows no partitions; `ottla-tier`
 //! has the formats and the decisions.
 
+mod bucket;
 mod cache;
 mod clients;
+mod counters;
 mod courtesy;
 mod note_parts;
 mod notes;
@@ -35,15 +39,18 @@ mod shared;
 mod store;
 #[cfg(test)]
 mod tests;
+mod threads;
 mod upload;
 
+pub use bucket::StoreError;
+pub use cache::Cache;
+pub use counters::{Operation, Requests, TierCounters};
 pub use note_parts::{NoteReader, NoteWriter};
-pub use notes::{Note, Origin};
-pub use objects::StoreError;
+pub use notes::{ClusterNotes, Note, Origin};
 pub use options::{Location, OptionsError, Provider, TierOptions};
-pub use owner::Owner;
+pub use owner::{Owner, Ownership};
 pub use read::{Found, Lookup, Records};
 pub use requester::{DownloadQuota, Requester};
 pub use shared::{Slices, Sweep, Swept};
-pub use store::{Operation, Requests, TierCounters, TierStore};
-pub use upload::{PIECE_BYTES, Source};
+pub use store::TierStore;
+pub use upload::{PIECE_BYTES, Source, Uploader};

@@ -7,16 +7,18 @@ use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
 
 use bytes::Bytes;
-use futures_util::TryStreamExt;
+use futures_util::{TryStreamExt, future};
 use object_store::ObjectStoreExt;
 use object_store::path::Path;
 use ottla_tier::exchange::Message;
 use ottla_tier::note_parts::{self, Parts};
 use ottla_tier::{FormatError, TRAILER_BYTES, seal_encoded};
 
+use crate::bucket::{Bucket, StoreError};
+use crate::counters::Operation;
 use crate::notes::{Note, Origin, path_of};
-use crate::objects::StoreError;
-use crate::store::{Operation, TierStore, on_disk};
+use crate::store::TierStore;
+use crate::threads::on_disk;
 
 /// How often a reader begins again because the note was replaced while it read the parts.
 const READ_RETRIES_MAX: usize = 3;
@@ -31,8 +33,8 @@ fn unreadable(path: &Path, error: &FormatError) -> StoreError {
 
 async fn stored_parts(store: &TierStore, note: &Path) -> Result<HashSet<Path>, StoreError> {
     let found =
-        store.client.list(Some(&Path::from(format!("{note}.parts")))).map_ok(|object| object.location);
-    store.request(Operation::List, async { Ok(found.try_collect().await?) }).await
+        store.bucket.client.list(Some(&Path::from(format!("{note}.parts")))).map_ok(|object| object.location);
+    store.bucket.request(Operation::List, async { Ok(found.try_collect().await?) }).await
 }
 
 /// Keeps one note up to date. A new writer uploads all of it.
@@ -89,13 +91,13 @@ impl NoteWriter {
         if self.only_part == Some(name) {
             return Ok(());
         }
-        let path = path_of(store.notes_generation().await?, self.note);
+        let path = path_of(store.ownership.notes_generation().await?, self.note);
         // A request that fails may still have replaced the note.
         let old = match self.only_part.take() {
             Some(_) => HashSet::new(),
             None => stored_parts(store, &path).await?,
         };
-        store.put_note(self.note, part).await?;
+        store.notes().put(self.note, part).await?;
         self.only_part = store.delete(Vec::from_iter(old)).await.is_ok().then_some(name);
         Ok(())
     }
@@ -108,7 +110,7 @@ impl NoteWriter {
         mut parts: Parts,
     ) -> Result<bool, StoreError> {
         self.only_part = None;
-        let note = path_of(store.notes_generation().await?, self.note);
+        let note = path_of(store.ownership.notes_generation().await?, self.note);
         let (stored, mut names) = (stored_parts(store, &note).await?, Vec::new());
         loop {
             let next;
@@ -123,8 +125,8 @@ impl NoteWriter {
             };
             let path = path_of_part(&note, name);
             if !stored.contains(&path) {
-                let put = async { Ok(store.client.put(&path, part.into()).await.map(drop)?) };
-                store.request(Operation::Put, put).await?;
+                let put = async { Ok(store.bucket.client.put(&path, part.into()).await.map(drop)?) };
+                store.ownership.change(Operation::Put, put).await?;
             }
             names.push(name);
         }
@@ -135,7 +137,7 @@ impl NoteWriter {
             return Ok(false);
         }
         // Also if nothing has changed: a late request of an earlier writer may have left a list whose parts are gone.
-        store.put_note(self.note, note_parts::seal_list(names)?).await?;
+        store.notes().put(self.note, note_parts::seal_list(names)?).await?;
         // The store logs a failure, and the next write tries again. It must not hold up the other notes.
         drop(store.delete(stored.difference(&own).cloned().collect()).await);
         Ok(true)
@@ -143,15 +145,27 @@ impl NoteWriter {
 }
 
 /// Reads notes, whether they have one part or more.
-#[derive(Debug, Clone, Copy)]
+#[derive(Clone, Copy)]
 pub struct NoteReader<'a> {
-    store: &'a TierStore,
+    bucket: &'a Bucket,
 }
 
 impl<'a> NoteReader<'a> {
     /// For the notes in this store.
     pub fn new(store: &'a TierStore) -> Self {
-        Self { store }
+        Self::of_bucket(&store.bucket)
+    }
+
+    pub(crate) fn of_bucket(bucket: &'a Bucket) -> Self {
+        Self { bucket }
+    }
+
+    /// The notes of one kind.
+    pub(crate) async fn list_notes(self, folder: Path) -> Result<Vec<Path>, StoreError> {
+        let is_note = |path: &Path| path.filename().is_some_and(|name| name.parse::<i32>().is_ok());
+        let found = self.bucket.client.list(Some(&folder)).map_ok(|object| object.location);
+        let found = found.try_filter(|path| future::ready(is_note(path)));
+        self.bucket.request(Operation::List, async { Ok(found.try_collect().await?) }).await
     }
 
     /// The names of the parts with the schemas of an origin, in order. There are none if it had no schemas.
@@ -163,7 +177,7 @@ impl<'a> NoteReader<'a> {
     pub async fn group_parts(self, origin: &Origin) -> Result<Vec<(u32, String)>, StoreError> {
         let mut parts = Vec::new();
         for (generation, _) in &origin.topic_ids {
-            for note in self.store.list_notes(path_of(*generation, "groups")).await? {
+            for note in self.list_notes(path_of(*generation, "groups")).await? {
                 parts.extend(self.parts_of(&note).await?.into_iter().map(|name| (*generation, name)));
             }
         }
@@ -211,7 +225,7 @@ impl<'a> NoteReader<'a> {
     }
 
     async fn object(self, path: &Path) -> Result<Option<(Bytes, i64)>, StoreError> {
-        match self.store.get_whole(path).await {
+        match self.bucket.get_whole(path).await {
             Err(StoreError::Missing(_)) => Ok(None),
             read => read.map(Some),
         }
@@ -229,7 +243,7 @@ impl<'a> NoteReader<'a> {
 
     async fn merge(self, note: &mut impl Message, parts: &[Path]) -> Result<(), StoreError> {
         for path in parts {
-            let (part, _) = self.store.get_whole(path).await?;
+            let (part, _) = self.bucket.get_whole(path).await?;
             note_parts::merge(note, &part).map_err(|error| unreadable(path, &error))?;
         }
         Ok(())
@@ -254,7 +268,7 @@ mod tests {
         let properties = properties.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
         let store =
             TierStore::open(TierOptions::of(&properties, directory.path()).unwrap().unwrap()).unwrap();
-        store.set_cluster(Owner { generation: 1, cluster_id: "first".to_owned() });
+        store.ownership.set_cluster(Owner { generation: 1, cluster_id: "first".to_owned() });
         (directory, store)
     }
 
@@ -279,13 +293,13 @@ mod tests {
         let catalog = Catalog { cluster_id: "first".to_owned(), other_topics, ..Catalog::default() };
         assert!(catalog.encoded_len() > FOOTER_BYTES_MAX);
         assert!(NoteWriter::new(Note::Catalog).write(&store, split(&catalog, PART_BYTES)).await.unwrap());
-        assert!(store.origin("second").await.unwrap().unwrap().catalog == catalog);
+        assert!(store.notes().origin("second").await.unwrap().unwrap().catalog == catalog);
     }
 
     #[tokio::test]
     async fn a_half_written_note_does_not_count_and_old_parts_are_deleted() {
         let ((_directory, store), mut writer) = (open(), NoteWriter::new(Note::Schemas));
-        store.put_note(Note::Schemas, seal(&schemas("old"), 0).unwrap()).await.unwrap();
+        store.notes().put(Note::Schemas, seal(&schemas("old"), 0).unwrap()).await.unwrap();
         for (keys, before) in [("abc", "old"), ("defg", "abc")] {
             let half = split(&schemas("xyz"), 1).chain([None]);
             assert!(!writer.write(&store, Box::new(half)).await.unwrap());
@@ -300,7 +314,7 @@ mod tests {
     #[tokio::test]
     async fn only_the_parts_of_a_note_that_have_changed_are_uploaded() {
         let ((_directory, store), mut writer) = (open(), NoteWriter::new(Note::Schemas));
-        store.notes_generation().await.unwrap();
+        store.ownership.notes_generation().await.unwrap();
         let puts = || store.counters.requests(Operation::Put).succeeded.get();
         for (keys, expected) in [("a", 1), ("a", 0), ("abc", 4), ("abcd", 2), ("a", 1)] {
             let before = puts();

@@ -4,16 +4,16 @@ use std::collections::HashSet;
 use std::fmt;
 
 use bytes::Bytes;
-use futures_util::{TryStreamExt, future};
 use object_store::ObjectStoreExt;
 use object_store::path::Path;
 use ottla_proto::tier::{Catalog, ReplicaNotes};
 use ottla_tier::Notes;
 use ottla_tier::exchange::Message;
 
+use crate::bucket::{Bucket, StoreError};
+use crate::counters::Operation;
 use crate::note_parts::NoteReader;
-use crate::objects::StoreError;
-use crate::store::{Operation, TierStore};
+use crate::owner::Ownership;
 
 /// A note, and who writes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -61,23 +61,21 @@ impl Origin {
     }
 }
 
-impl TierStore {
-    /// Replaces a note with what [`ottla_tier::seal`] has made of it.
-    pub async fn put_note(&self, note: Note, sealed: Bytes) -> Result<(), StoreError> {
-        let path = path_of(self.notes_generation().await?, note);
-        self.request(Operation::Put, async { Ok(self.client.put(&path, sealed.into()).await.map(drop)?) })
-            .await
-    }
+/// The notes of all clusters that have owned the store.
+pub struct ClusterNotes<'a> {
+    pub(crate) bucket: &'a Bucket,
+    pub(crate) ownership: &'a Ownership,
+}
 
-    /// The notes of one kind.
-    pub(crate) async fn list_notes(&self, folder: Path) -> Result<Vec<Path>, StoreError> {
-        let is_note = |path: &Path| path.filename().is_some_and(|name| name.parse::<i32>().is_ok());
-        let found = self
-            .client
-            .list(Some(&folder))
-            .map_ok(|object| object.location)
-            .try_filter(|path| future::ready(is_note(path)));
-        self.request(Operation::List, async { Ok(found.try_collect().await?) }).await
+impl ClusterNotes<'_> {
+    /// Replaces a note with what [`ottla_tier::seal`] has made of it.
+    pub async fn put(&self, note: Note, sealed: Bytes) -> Result<(), StoreError> {
+        let path = path_of(self.ownership.notes_generation().await?, note);
+        self.ownership
+            .change(Operation::Put, async {
+                Ok(self.bucket.client.put(&path, sealed.into()).await.map(drop)?)
+            })
+            .await
     }
 
     /// Gives all notes of one kind to `take`. Returns when the newest was written.
@@ -86,9 +84,10 @@ impl TierStore {
         folder: Path,
         mut take: impl FnMut(T),
     ) -> Result<Option<i64>, StoreError> {
+        let reader = NoteReader::of_bucket(self.bucket);
         let mut newest_ms = None;
-        for path in self.list_notes(folder).await? {
-            if let Some((note, written_ms)) = NoteReader::new(self).whole(&path).await? {
+        for path in reader.list_notes(folder).await? {
+            if let Some((note, written_ms)) = reader.whole(&path).await? {
                 take(note);
                 newest_ms = newest_ms.max(Some(written_ms));
             }
@@ -98,10 +97,10 @@ impl TierStore {
 
     /// The newest catalog that is not this cluster's own.
     pub async fn origin(&self, own_cluster_id: &str) -> Result<Option<Origin>, StoreError> {
-        let highest = self.owner().await?.map_or(0, |owner| owner.generation);
+        let highest = self.ownership.owner().await?.map_or(0, |owner| owner.generation);
         let (mut origin, mut seen_ids, mut seen_names) = (None::<Origin>, HashSet::new(), HashSet::new());
         for generation in (1..=highest).rev() {
-            let found = self.catalog(generation).await?;
+            let found = catalog(self.bucket, generation).await?;
             let Some(mut catalog) = found.filter(|catalog| catalog.cluster_id != own_cluster_id) else {
                 continue;
             };
@@ -119,13 +118,6 @@ impl TierStore {
             origin.catalog.topics.extend(topics);
         }
         Ok(origin)
-    }
-
-    pub(crate) async fn catalog(&self, generation: u32) -> Result<Option<Catalog>, StoreError> {
-        Ok(NoteReader::new(self)
-            .whole(&path_of(generation, Note::Catalog))
-            .await?
-            .map(|(catalog, _)| catalog))
     }
 
     /// What brokers have noted about the partitions of an origin, and when the last one did.
@@ -148,4 +140,9 @@ impl TierStore {
         self.read_notes(path_of(generation, "replicas"), take).await?;
         Ok(notes)
     }
+}
+
+pub(crate) async fn catalog(bucket: &Bucket, generation: u32) -> Result<Option<Catalog>, StoreError> {
+    let note = NoteReader::of_bucket(bucket).whole(&path_of(generation, Note::Catalog)).await?;
+    Ok(note.map(|(catalog, _)| catalog))
 }

@@ -3,7 +3,7 @@
 //! The object `owner/<generation>` names a cluster, and the highest generation counts. The first cluster creates generation 1, and
 //! `ottla tier recover` the next one. A broker checks before each deletion, and once a minute while it uploads.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -12,8 +12,9 @@ use object_store::path::Path;
 use object_store::{ObjectStoreExt, PutMode};
 use parking_lot::Mutex;
 
-use crate::objects::{READ_TIMEOUT, StoreError, read_error, within};
-use crate::store::{Operation, TierStore};
+use crate::bucket::{Bucket, READ_TIMEOUT, StoreError, read_error, within};
+use crate::counters::Operation;
+use crate::notes::catalog;
 
 const FOLDER: &str = "owner";
 /// A replaced cluster can upload for so long. Nobody lists those objects.
@@ -30,47 +31,44 @@ pub struct Owner {
     pub cluster_id: String,
 }
 
-#[derive(Default)]
-pub(crate) struct Ownership {
+/// Which cluster owns the store, as far as this broker knows.
+pub struct Ownership {
+    bucket: Arc<Bucket>,
     /// This cluster, with the last generation whose recovery it has finished, or 1. `None` until the metadata is loaded.
     own: Mutex<Option<Owner>>,
     /// What the store said, and when it was asked.
     seen: Mutex<Option<(Owner, Instant)>>,
-    /// This cluster has owned the store, so the store cannot be empty.
-    was_claimed: AtomicBool,
 }
 
 fn path_of(generation: u32) -> Path {
     Path::from(format!("{FOLDER}/{generation:010}"))
 }
 
-impl TierStore {
+impl Ownership {
+    pub(crate) fn new(bucket: Arc<Bucket>) -> Self {
+        Self { bucket, own: Mutex::default(), seen: Mutex::default() }
+    }
+
     /// Says which cluster this broker belongs to, and in which generation that has begun.
     pub fn set_cluster(&self, own: Owner) {
-        *self.ownership.own.lock() = Some(own);
+        *self.own.lock() = Some(own);
     }
 
     /// Says that this cluster has owned the store, perhaps before this broker started.
     pub fn set_claimed(&self) {
-        self.ownership.was_claimed.store(true, Ordering::Relaxed);
+        self.bucket.set_claimed();
     }
 
     /// Whether this broker knows that its cluster has owned the store.
     pub fn was_claimed(&self) -> bool {
-        self.ownership.was_claimed.load(Ordering::Relaxed)
-    }
-
-    /// Whether this cluster only reads the store of another one.
-    pub fn is_read_only(&self) -> bool {
-        self.options.is_read_only
+        self.bucket.was_claimed()
     }
 
     fn own(&self) -> Result<Owner, StoreError> {
-        if self.is_read_only() {
+        if self.bucket.options.is_read_only {
             return Err(StoreError::NotOwner("this cluster only reads it (ottla.tier.read.only)".to_owned()));
         }
-        self.ownership
-            .own
+        self.own
             .lock()
             .clone()
             .ok_or_else(|| StoreError::NotOwner("the metadata is not loaded yet".to_owned()))
@@ -79,15 +77,14 @@ impl TierStore {
     /// The other cluster that owned the store when this broker last wanted to change it.
     pub fn foreign_owner(&self) -> Option<Owner> {
         let own = self.own().ok()?;
-        let seen = self.ownership.seen.lock();
+        let seen = self.seen.lock();
         seen.as_ref().map(|(owner, _)| owner).filter(|owner| owner.cluster_id != own.cluster_id).cloned()
     }
 
     /// Whether this cluster has taken over the store, and `ottla tier recover` has not finished.
     pub fn is_recovering(&self) -> bool {
         let Ok(own) = self.own() else { return false };
-        self.ownership
-            .seen
+        self.seen
             .lock()
             .as_ref()
             .is_some_and(|(owner, _)| owner.cluster_id == own.cluster_id && owner.generation > own.generation)
@@ -95,27 +92,26 @@ impl TierStore {
 
     /// Asks the store. `None`: nobody has used it yet.
     pub async fn owner(&self) -> Result<Option<Owner>, StoreError> {
-        let generations = self.client.list(Some(&Path::from(FOLDER))).try_filter_map(|object| {
+        let generations = self.bucket.client.list(Some(&Path::from(FOLDER))).try_filter_map(|object| {
             future::ok(object.location.filename().and_then(|name| name.parse::<u32>().ok()))
         });
         let highest = generations.try_fold(0, |highest, generation| future::ok(highest.max(generation)));
         let generation =
-            self.send_request(Operation::List, within(READ_TIMEOUT, async { Ok(highest.await?) })).await?;
+            self.bucket.request(Operation::List, within(READ_TIMEOUT, async { Ok(highest.await?) })).await?;
         if generation == 0 {
             return self.owner_by_catalog().await;
         }
-        let (bytes, _) = self.get_whole(&path_of(generation)).await?;
+        let (bytes, _) = self.bucket.get_whole(&path_of(generation)).await?;
         Ok(Some(Owner { generation, cluster_id: String::from_utf8_lossy(&bytes).trim().to_owned() }))
     }
 
     /// For a store that was copied without `owner/`. A new cluster would replace the only catalog with its own, empty one.
     async fn owner_by_catalog(&self) -> Result<Option<Owner>, StoreError> {
-        let list = async { Ok(self.client.list_with_delimiter(Some(&Path::from("cluster"))).await?) };
-        let folders = self.send_request(Operation::List, within(READ_TIMEOUT, list)).await?.common_prefixes;
+        let list = async { Ok(self.bucket.client.list_with_delimiter(Some(&Path::from("cluster"))).await?) };
+        let folders = self.bucket.request(Operation::List, within(READ_TIMEOUT, list)).await?.common_prefixes;
         let generations = folders.iter().filter_map(|folder| folder.filename()?.parse().ok());
         let Some(generation) = generations.max() else { return Ok(None) };
-        Ok(self
-            .catalog(generation)
+        Ok(catalog(&self.bucket, generation)
             .await?
             .map(|catalog| Owner { generation, cluster_id: catalog.cluster_id }))
     }
@@ -124,16 +120,16 @@ impl TierStore {
     pub async fn claim(&self, generation: u32) -> Result<Owner, StoreError> {
         let (path, content) = (path_of(generation), Bytes::from(self.own()?.cluster_id + "\n"));
         let create = async {
-            match self.client.put_opts(&path, content.clone().into(), PutMode::Create.into()).await {
+            match self.bucket.client.put_opts(&path, content.clone().into(), PutMode::Create.into()).await {
                 Ok(_) | Err(object_store::Error::AlreadyExists { .. }) => Ok(()),
                 // Somebody has said that this store has no conditional requests.
                 Err(object_store::Error::NotImplemented { .. }) => {
-                    Ok(self.client.put(&path, content.into()).await.map(drop)?)
+                    Ok(self.bucket.client.put(&path, content.into()).await.map(drop)?)
                 }
                 Err(error) => Err(error.into()),
             }
         };
-        self.send_request(Operation::Put, within(READ_TIMEOUT, create)).await?;
+        self.bucket.request(Operation::Put, within(READ_TIMEOUT, create)).await?;
         // S3 also refuses while a rival's request runs, and that one can fail.
         let asked = Instant::now();
         let owner =
@@ -144,13 +140,13 @@ impl TierStore {
 
     fn note_owner(&self, owner: &Owner, asked: Instant) {
         let was_foreign = self.foreign_owner().is_some();
-        *self.ownership.seen.lock() = Some((owner.clone(), asked));
+        *self.seen.lock() = Some((owner.clone(), asked));
         if self.own().is_ok_and(|own| own.cluster_id == owner.cluster_id) {
             self.set_claimed();
         }
         if self.foreign_owner().is_some() && !was_foreign {
             tracing::error!(
-                url = self.options.url,
+                url = self.bucket.options.url,
                 cluster = owner.cluster_id,
                 "tiered storage belongs to another cluster, so this \
                 one uploads and deletes nothing. Use another ottla.tier.url, or take that cluster's place with 'ottla tier recover'"
@@ -162,7 +158,7 @@ impl TierStore {
     pub(crate) async fn permit(&self, operation: Operation) -> Result<u32, StoreError> {
         let (own, asked) = (self.own()?, Instant::now());
         let is_own = |owner: &Owner| owner.cluster_id == own.cluster_id;
-        let seen = self.ownership.seen.lock().clone();
+        let seen = self.seen.lock().clone();
         let owner = match seen {
             // A higher generation of its own means that this cluster has just finished a recovery.
             Some((owner, at))
@@ -197,14 +193,24 @@ impl TierStore {
         Err(StoreError::NotOwner(format!("it belongs to cluster {}", owner.cluster_id)))
     }
 
+    /// Runs a request that writes or deletes objects, if this cluster is the owner.
+    pub(crate) async fn change<T>(
+        &self,
+        operation: Operation,
+        request: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<T, StoreError> {
+        self.permit(operation).await?;
+        self.bucket.request(operation, request).await
+    }
+
     async fn has_generation(&self, generation: u32) -> Result<bool, StoreError> {
         let look = async {
-            match self.client.head(&path_of(generation)).await.map_err(read_error) {
+            match self.bucket.client.head(&path_of(generation)).await.map_err(read_error) {
                 Err(StoreError::Missing(_)) => Ok(false),
                 found => found.map(|_| true),
             }
         };
-        self.send_request(Operation::Get, within(READ_TIMEOUT, look)).await
+        self.bucket.request(Operation::Get, within(READ_TIMEOUT, look)).await
     }
 
     /// The generation whose notes this cluster writes. It writes none during its recovery, because they would hide the complete ones.

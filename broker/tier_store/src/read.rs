@@ -9,9 +9,8 @@ use std::sync::Arc;
 use ottla_tier::{Chunk, Folder, Footer, Part, Wanted};
 use ottla_wire::records::{BatchHeader, HEADER_BYTES};
 
-use crate::cache::{Download, Need};
+use crate::cache::{Cache, Download, Need};
 use crate::requester::Requester;
-use crate::store::TierStore;
 
 /// So many chunks after the one that somebody reads are downloaded too.
 const CHUNKS_AHEAD: usize = 2;
@@ -21,7 +20,7 @@ const CHUNKS_AHEAD: usize = 2;
 pub enum Lookup<T> {
     /// It is there.
     Ready(T),
-    /// Look again when [`TierStore::arrivals`] names the partition.
+    /// Look again when [`Cache::arrivals`] names the partition.
     Pending,
     /// The reader's quota allows no download now, so none has begun.
     Throttled,
@@ -65,7 +64,7 @@ pub struct Records {
     pub aborted: Option<Vec<(i64, i64)>>,
 }
 
-impl TierStore {
+impl Cache {
     /// Reads from a part that has `wanted.offset`. `next` is the part after it.
     pub fn read(
         self: &Arc<Self>,
@@ -92,7 +91,7 @@ impl TierStore {
             Ok(None) => return Lookup::Ready(Found::NotBefore(until)),
             Err(error) => return self.lost(download, &error, by),
         };
-        self.counters.cache_hits.add(1);
+        self.count_hit();
         self.read_ahead(folder, part, later, next, by);
         Lookup::Ready(Found::Here(Records {
             file: Arc::new(file),

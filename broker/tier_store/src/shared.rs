@@ -1,22 +1,20 @@
-//! Writes, reads and deletes shared objects ([`ottla_tier::Directory`]).
+//! Reads and deletes shared objects ([`ottla_tier::Directory`]).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Instant;
 
 use futures_util::{StreamExt, TryStreamExt, future, stream};
-use object_store::ObjectStoreExt;
 use object_store::path::Path;
-use ottla_link::Clock;
 use ottla_tier::{
-    Directory, FormatError, Lru, ObjectName, Part, SharedName, SharedPlace, SliceEntry, TopicFolder, seal,
-    unseal,
+    Directory, FormatError, Lru, ObjectName, Part, SharedName, SliceEntry, TopicFolder, unseal,
 };
 use parking_lot::Mutex;
 
-use crate::objects::{READS_AT_ONCE, StoreError};
-use crate::store::{Operation, TierStore};
-use crate::upload::{Pending, Source};
+use crate::bucket::StoreError;
+use crate::counters::Operation;
+use crate::objects::READS_AT_ONCE;
+use crate::store::TierStore;
 
 /// Memory for the directories of shared objects.
 const DIRECTORY_BYTES_MAX: u64 = 32 << 20;
@@ -67,47 +65,16 @@ pub(crate) fn path_of(topic: &TopicFolder, name: &SharedName) -> Path {
 }
 
 impl TierStore {
-    /// Uploads slices as one object, each with its partition. Together they have at most [`crate::PIECE_BYTES`] of records.
-    pub async fn upload_shared(
-        &self,
-        topic: &TopicFolder,
-        slices: Vec<(i32, Source)>,
-    ) -> Result<(), StoreError> {
-        let record_bytes: usize = slices.iter().map(|(_, source)| source.length).sum();
-        let owner_generation = self.permit(Operation::Put).await?;
-        let _memory = self.take_upload_memory(record_bytes).await;
-        let name = SharedName {
-            owner_generation,
-            written_ms: Clock::wall_ms().unsigned_abs(),
-            random: rand::random(),
-        };
-        let (mut pending, mut directory) = (Pending::default(), Directory::default());
-        for (partition, mut source) in slices {
-            let (object, position) = (source.draw_name(), pending.length as u64);
-            while let Some(bytes) = self.next_chunk(&mut source).await? {
-                pending.push(bytes);
-            }
-            let (part, tail) = source.finish(object)?;
-            pending.push(tail);
-            directory.slices.push(SliceEntry {
-                partition,
-                part: Part { shared: Some(SharedPlace { name, position }), ..part },
-            });
-        }
-        pending.push(seal(&directory, pending.length as u64)?);
-        let (path, content) = (path_of(topic, &name), pending.bytes.into_iter().collect());
-        self.request(Operation::Put, async { Ok(self.client.put(&path, content).await?) }).await?;
-        self.counters.copied_bytes.add(record_bytes);
-        Ok(())
-    }
-
     /// The shared objects of a topic with their sizes, sorted.
     pub async fn list_shared(&self, topic: &TopicFolder) -> Result<Vec<(SharedName, u64)>, StoreError> {
-        let found = self.client.list(Some(&Path::from(format!("{topic}/shared")))).try_filter_map(|object| {
-            future::ok(object.location.filename().and_then(SharedName::parse).map(|name| (name, object.size)))
-        });
+        let found =
+            self.bucket.client.list(Some(&Path::from(format!("{topic}/shared")))).try_filter_map(|object| {
+                future::ok(
+                    object.location.filename().and_then(SharedName::parse).map(|name| (name, object.size)),
+                )
+            });
         let mut found: Vec<_> =
-            self.request(Operation::List, async { Ok(found.try_collect().await?) }).await?;
+            self.bucket.request(Operation::List, async { Ok(found.try_collect().await?) }).await?;
         found.sort_unstable();
         Ok(found)
     }
@@ -122,7 +89,7 @@ impl TierStore {
             return Ok(Some(Arc::clone(known)));
         }
         let path = path_of(&topic, &name);
-        let read = self.get_tail(&path, size).await.and_then(|tail| {
+        let read = self.bucket.get_tail(&path, size).await.and_then(|tail| {
             let (directory, slice_bytes) = unseal::<Directory>(&tail)?;
             let is_here = |slice: &SliceEntry| slice.part.shared.is_some_and(|place| place.name == name);
             if slice_bytes + tail.len() as u64 == size && directory.slices.iter().all(is_here) {
@@ -130,7 +97,7 @@ impl TierStore {
             }
             Err(FormatError::Damaged("the directory belongs to another object".to_owned()).into())
         });
-        let directory = self.unless_unusable(&path, read)?;
+        let directory = self.bucket.unless_unusable(&path, read)?;
         if let Some(directory) = &directory {
             let weight = size_of_val(&*directory.slices) as u64 + 200;
             self.shared.directories.lock().insert((topic, name), Arc::clone(directory), weight);

@@ -43,7 +43,7 @@ impl Fixture {
         let properties = properties.map(|(name, value)| (name.to_owned(), value)).into();
         let store =
             TierStore::open(TierOptions::of(&properties, directory.path()).unwrap().unwrap()).unwrap();
-        store.set_cluster(Owner { generation: 1, cluster_id: "first".to_owned() });
+        store.ownership().set_cluster(Owner { generation: 1, cluster_id: "first".to_owned() });
         Self { directory, store }
     }
 
@@ -64,7 +64,7 @@ impl Fixture {
             leader_epoch: 1,
             footer: Footer::default(),
         };
-        self.store.upload_in_pieces(&FOLDER, source, piece_bytes).await
+        self.store.uploader().upload_in_pieces(&FOLDER, source, piece_bytes).await
     }
 
     fn path(&self, part: &Part) -> PathBuf {
@@ -78,7 +78,8 @@ impl Fixture {
                 Lookup::Ready(found) => return Some(found),
                 Lookup::Failed | Lookup::Throttled => return None,
                 Lookup::Pending => {
-                    let arrived = tokio::time::timeout(Duration::from_secs(60), self.store.arrivals()).await;
+                    let arrived =
+                        tokio::time::timeout(Duration::from_secs(60), self.store.cache().arrivals()).await;
                     assert!(arrived.unwrap().contains(&FOLDER));
                 }
             }
@@ -88,7 +89,9 @@ impl Fixture {
     async fn batch(&self, part: Part, offset: i64) -> Option<Vec<u8>> {
         let wanted = Wanted { offset, until: i64::MAX, bytes_max: 1, at_least_one_batch: true };
         let found = self
-            .until_known(|| self.store.read(FOLDER, (part, None), wanted, false, Requester::default()))
+            .until_known(|| {
+                self.store.cache().read(FOLDER, (part, None), wanted, false, Requester::default())
+            })
             .await?;
         let Found::Here(records) = found else { panic!("{found:?}") };
         let mut bytes = vec![0; records.length];
@@ -105,15 +108,15 @@ async fn records_come_back_unchanged_through_a_cache_that_is_smaller_than_they_a
     assert!(std::fs::read(fixture.path(&part)).unwrap().starts_with(&written.concat()));
     for (offset, batch) in (10..).zip(&written).chain([(10, &written[0])]) {
         assert!(fixture.batch(part, offset).await.as_ref() == Some(batch), "{offset}");
-        assert!(fixture.store.cache_bytes() <= 12 << 20);
+        assert!(fixture.store.cache().size_bytes() <= 12 << 20);
     }
     let search = |timestamp, offsets: std::ops::Range<i64>| {
         let store = &fixture.store;
-        fixture.until_known(move || store.find_time(FOLDER, part, timestamp, offsets.clone()))
+        fixture.until_known(move || store.cache().find_time(FOLDER, part, timestamp, offsets.clone()))
     };
     assert!(matches!(search(15, 10..17).await, Some(Found::Here((15, 15, _)))));
     assert_eq!(search(16, 10..13).await, Some(Found::NotBefore(13)));
-    fixture.store.clear_cache();
+    fixture.store.cache().clear();
     assert!(fixture.batch(part, 15).await.as_ref() == Some(&written[5]), "somebody has removed the files");
 }
 
@@ -131,7 +134,7 @@ async fn a_whole_download_counts_once_for_the_quota_and_none_begins_beyond_it() 
     });
     let read = |offset| {
         let wanted = Wanted { offset, until: i64::MAX, bytes_max: 1, at_least_one_batch: false };
-        fixture.store.read(
+        fixture.store.cache().read(
             FOLDER,
             (part, None),
             wanted,
@@ -201,20 +204,23 @@ async fn only_the_newest_owner_changes_the_store() {
     let first = Fixture::new(1 << 30);
     let part = first.upload(0, &batches(0, &[9]), 1 << 20).await.unwrap();
     let other = |cluster_id: &str, is_read_only| {
-        let store = TierStore::open(TierOptions { is_read_only, ..first.store.options.clone() }).unwrap();
-        store.set_cluster(Owner { generation: 1, cluster_id: cluster_id.to_owned() });
+        let store =
+            TierStore::open(TierOptions { is_read_only, ..first.store.bucket.options.clone() }).unwrap();
+        store.ownership().set_cluster(Owner { generation: 1, cluster_id: cluster_id.to_owned() });
         store
     };
     let is_refused = async |store: &TierStore| {
         matches!(store.delete_below(&FOLDER, 1).await, Err(StoreError::NotOwner(_)))
     };
     let (second, reader) = (other("second", false), other("first", true));
-    assert!(is_refused(&second).await && is_refused(&reader).await && reader.claim(2).await.is_err());
-    assert_eq!(second.claim(2).await.unwrap().cluster_id, "second");
-    assert_eq!(other("third", false).claim(2).await.unwrap().cluster_id, "second");
+    assert!(
+        is_refused(&second).await && is_refused(&reader).await && reader.ownership().claim(2).await.is_err()
+    );
+    assert_eq!(second.ownership().claim(2).await.unwrap().cluster_id, "second");
+    assert_eq!(other("third", false).ownership().claim(2).await.unwrap().cluster_id, "second");
     assert!(is_refused(&first.store).await && first.path(&part).exists());
     assert!(matches!(first.upload(1, &batches(1, &[9]), 1 << 20).await, Err(StoreError::NotOwner(_))));
-    assert!(second.notes_generation().await.is_err(), "its recovery has not finished");
+    assert!(second.ownership().notes_generation().await.is_err(), "its recovery has not finished");
     assert_eq!(second.delete_below(&FOLDER, 1).await.unwrap(), 1);
 }
 
@@ -236,7 +242,7 @@ async fn a_store_that_lists_but_refuses_uploads_stays_down() {
     let fixture = Fixture::new(1 << 30);
     fixture.upload(0, &batches(0, &[9]), 1 << 20).await.unwrap();
     let refused = async { Err::<(), _>(StoreError::Store("403".to_owned())) };
-    fixture.store.send_request(crate::Operation::Put, refused).await.unwrap_err();
+    fixture.store.bucket.request(crate::Operation::Put, refused).await.unwrap_err();
     fixture.store.list(&FOLDER, i64::MAX).await.unwrap();
     assert!(!fixture.store.is_up());
     fixture.upload(1, &batches(1, &[9]), 1 << 20).await.unwrap();
@@ -248,10 +254,10 @@ async fn a_store_that_refuses_every_other_upload_is_not_logged_each_time() {
     let (fixture, mut lines) = (Fixture::new(1 << 30), 0);
     for _ in 0..10 {
         let refused = async { Err::<(), _>(StoreError::Store("full".to_owned())) };
-        fixture.store.send_request(crate::Operation::Put, refused).await.unwrap_err();
+        fixture.store.bucket.request(crate::Operation::Put, refused).await.unwrap_err();
         assert!(!fixture.store.is_up());
-        lines += usize::from(fixture.store.has_logged_outage());
-        fixture.store.send_request(crate::Operation::Put, async { Ok(()) }).await.unwrap();
+        lines += usize::from(fixture.store.bucket.has_logged_outage());
+        fixture.store.bucket.request(crate::Operation::Put, async { Ok(()) }).await.unwrap();
     }
     // A new period of the limit can begin in between.
     assert!((1..=2).contains(&lines), "{lines}");
@@ -262,12 +268,14 @@ async fn a_damaged_file_in_the_cache_is_downloaded_again() {
     let (fixture, written) = (Fixture::new(1 << 30), batches(0, &[100, 100]));
     let part = fixture.upload(0, &written, 1 << 20).await.unwrap();
     let overwrite = |bytes: &[u8]| {
-        let Lookup::Ready(footer) = fixture.store.footer(FOLDER, part, Need::Now, Requester::default())
+        let Lookup::Ready(footer) =
+            fixture.store.cache().footer(FOLDER, part, Need::Now, Requester::default())
         else {
             panic!("no footer")
         };
         let download = Download { folder: FOLDER, part, chunk: Some(footer.chunks_from(0)[0]) };
-        let Lookup::Ready(cached) = fixture.store.chunk(download, Need::Now, Requester::default()) else {
+        let Lookup::Ready(cached) = fixture.store.cache().chunk(download, Need::Now, Requester::default())
+        else {
             panic!("no chunk")
         };
         std::fs::write(&cached.path, bytes).unwrap();
@@ -277,7 +285,7 @@ async fn a_damaged_file_in_the_cache_is_downloaded_again() {
         overwrite(damage);
         assert!(fixture.batch(part, 1).await.as_ref() == Some(&written[1]));
         overwrite(damage);
-        let found = fixture.until_known(|| fixture.store.find_time(FOLDER, part, 1, 0..2)).await;
+        let found = fixture.until_known(|| fixture.store.cache().find_time(FOLDER, part, 1, 0..2)).await;
         assert!(matches!(found, Some(Found::Here((1, 1, _)))), "{found:?}");
     }
 }

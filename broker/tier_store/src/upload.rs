@@ -7,16 +7,24 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use object_store::{MultipartUpload, ObjectStoreExt};
-use ottla_tier::{CHUNK_BYTES, Chunk, Cut, Folder, Footer, FormatError, ObjectName, Part};
-use tokio::sync::SemaphorePermit;
+use ottla_link::{Clock, Throttle};
+use ottla_tier::{
+    CHUNK_BYTES, Chunk, Cut, Directory, Folder, Footer, FormatError, ObjectName, Part, SharedName,
+    SharedPlace, SliceEntry, TopicFolder, seal,
+};
+use tokio::sync::{Semaphore, SemaphorePermit};
 
-use crate::objects::{StoreError, path_of};
-use crate::store::{Operation, TierStore, on_disk};
+use crate::bucket::{Bucket, StoreError};
+use crate::counters::Operation;
+use crate::objects::path_of;
+use crate::owner::Ownership;
+use crate::shared;
+use crate::threads::on_disk;
 
 /// A larger object is uploaded in pieces of this size. Requests cost money, so they are large.
 pub const PIECE_BYTES: usize = 128 << 20;
 /// All uploads together hold about so much memory (T8).
-pub(crate) const MEMORY_BYTES_MAX: usize = 4 * PIECE_BYTES;
+const MEMORY_BYTES_MAX: usize = 4 * PIECE_BYTES;
 
 /// What to upload.
 #[derive(Debug)]
@@ -38,14 +46,14 @@ pub struct Source {
 }
 
 impl Source {
-    pub(crate) fn draw_name(&mut self) -> ObjectName {
+    fn draw_name(&mut self) -> ObjectName {
         self.footer.random = rand::random();
         let Self { first_offset, end_offset, leader_epoch, .. } = *self;
         ObjectName { first_offset, end_offset, leader_epoch, random: self.footer.random }
     }
 
     /// After the last chunk: the entry for a tier index, and the bytes that follow the records.
-    pub(crate) fn finish(mut self, name: ObjectName) -> Result<(Part, Bytes), FormatError> {
+    fn finish(mut self, name: ObjectName) -> Result<(Part, Bytes), FormatError> {
         // Compaction may once have removed the last records of the segment. Their offsets belong to this object too.
         match self.footer.chunks.last_mut() {
             Some(last) if last.end_offset <= name.end_offset => last.end_offset = name.end_offset,
@@ -58,13 +66,13 @@ impl Source {
 
 /// Bytes that wait for their request.
 #[derive(Default)]
-pub(crate) struct Pending {
-    pub(crate) bytes: Vec<Bytes>,
-    pub(crate) length: usize,
+struct Pending {
+    bytes: Vec<Bytes>,
+    length: usize,
 }
 
 impl Pending {
-    pub(crate) fn push(&mut self, bytes: Bytes) {
+    fn push(&mut self, bytes: Bytes) {
         self.length += bytes.len();
         self.bytes.push(bytes);
     }
@@ -83,19 +91,68 @@ impl Pending {
     }
 }
 
-impl TierStore {
+/// Uploads records, within the limits for memory and for bytes per second.
+pub struct Uploader {
+    bucket: Arc<Bucket>,
+    ownership: Arc<Ownership>,
+    throttle: Arc<Throttle>,
+    /// Bytes that uploads may hold in memory.
+    memory: Semaphore,
+}
+
+impl Uploader {
+    pub(crate) fn new(bucket: Arc<Bucket>, ownership: Arc<Ownership>, throttle: Arc<Throttle>) -> Self {
+        Self { bucket, ownership, throttle, memory: Semaphore::new(MEMORY_BYTES_MAX) }
+    }
+
     /// Uploads an object under a new name. If this fails, the object may exist all the same. It goes when the log start has passed it.
     pub async fn upload(&self, folder: &Folder, source: Source) -> Result<Part, StoreError> {
         self.upload_in_pieces(folder, source, PIECE_BYTES).await
     }
 
+    /// Uploads slices as one object, each with its partition. Together they have at most [`PIECE_BYTES`] of records.
+    pub async fn upload_shared(
+        &self,
+        topic: &TopicFolder,
+        slices: Vec<(i32, Source)>,
+    ) -> Result<(), StoreError> {
+        let record_bytes: usize = slices.iter().map(|(_, source)| source.length).sum();
+        let owner_generation = self.ownership.permit(Operation::Put).await?;
+        let _memory = self.take_memory(record_bytes).await;
+        let name = SharedName {
+            owner_generation,
+            written_ms: Clock::wall_ms().unsigned_abs(),
+            random: rand::random(),
+        };
+        let (mut pending, mut directory) = (Pending::default(), Directory::default());
+        for (partition, mut source) in slices {
+            let (object, position) = (source.draw_name(), pending.length as u64);
+            while let Some(bytes) = self.next_chunk(&mut source).await? {
+                pending.push(bytes);
+            }
+            let (part, tail) = source.finish(object)?;
+            pending.push(tail);
+            directory.slices.push(SliceEntry {
+                partition,
+                part: Part { shared: Some(SharedPlace { name, position }), ..part },
+            });
+        }
+        pending.push(seal(&directory, pending.length as u64)?);
+        let (path, content) = (shared::path_of(topic, &name), pending.bytes.into_iter().collect());
+        self.ownership
+            .change(Operation::Put, async { Ok(self.bucket.client.put(&path, content).await?) })
+            .await?;
+        self.bucket.counters.copied_bytes.add(record_bytes);
+        Ok(())
+    }
+
     /// `None` cannot happen, because nobody closes the semaphore.
-    pub(crate) async fn take_upload_memory(&self, bytes: usize) -> Option<SemaphorePermit<'_>> {
-        self.upload_memory.acquire_many(u32::try_from(bytes.min(PIECE_BYTES)).unwrap_or(u32::MAX)).await.ok()
+    async fn take_memory(&self, bytes: usize) -> Option<SemaphorePermit<'_>> {
+        self.memory.acquire_many(u32::try_from(bytes.min(PIECE_BYTES)).unwrap_or(u32::MAX)).await.ok()
     }
 
     /// Reads and checks the next chunk of a source, and adds it to the footer.
-    pub(crate) async fn next_chunk(&self, source: &mut Source) -> Result<Option<Bytes>, StoreError> {
+    async fn next_chunk(&self, source: &mut Source) -> Result<Option<Bytes>, StoreError> {
         let done = source.footer.record_bytes();
         let left = usize::try_from(source.length as u64 - done).unwrap_or(0);
         if left == 0 {
@@ -104,7 +161,7 @@ impl TierStore {
         let (file, position, previous) =
             (Arc::clone(&source.file), source.position + done, source.footer.chunks.last().copied());
         let (chunk, bytes) = on_disk(move || read_chunk(&file, position, left, previous)).await?;
-        self.pay(&self.copy_throttle, chunk.length.into()).await;
+        self.bucket.pay(&self.throttle, chunk.length.into()).await;
         source.footer.chunks.push(chunk);
         Ok(Some(bytes))
     }
@@ -116,8 +173,8 @@ impl TierStore {
         piece_bytes: usize,
     ) -> Result<Part, StoreError> {
         // Before the disk is read for nothing.
-        self.permit(Operation::Put).await?;
-        let _memory = self.take_upload_memory(source.length).await;
+        self.ownership.permit(Operation::Put).await?;
+        let _memory = self.take_memory(source.length).await;
         let name = source.draw_name();
         let mut pieces = None;
         let uploaded = self.send(folder, name, source, piece_bytes, &mut pieces).await;
@@ -144,12 +201,15 @@ impl TierStore {
                 let upload = match pieces.take() {
                     Some(upload) => upload,
                     None => {
-                        self.request(Operation::Put, async { Ok(self.client.put_multipart(&path).await?) })
+                        self.ownership
+                            .change(Operation::Put, async {
+                                Ok(self.bucket.client.put_multipart(&path).await?)
+                            })
                             .await?
                     }
                 };
                 let sent = pieces.insert(upload).put_part(piece.into_iter().collect());
-                self.request(Operation::Put, async { Ok(sent.await?) }).await?;
+                self.ownership.change(Operation::Put, async { Ok(sent.await?) }).await?;
             }
         }
         let (part, tail) = source.finish(name)?;
@@ -157,12 +217,14 @@ impl TierStore {
         let rest = pending.bytes.into_iter().collect();
         if let Some(upload) = pieces {
             let sent = upload.put_part(rest);
-            self.request(Operation::Put, async { Ok(sent.await?) }).await?;
-            self.request(Operation::Put, async { Ok(upload.complete().await?) }).await?;
+            self.ownership.change(Operation::Put, async { Ok(sent.await?) }).await?;
+            self.ownership.change(Operation::Put, async { Ok(upload.complete().await?) }).await?;
         } else {
-            self.request(Operation::Put, async { Ok(self.client.put(&path, rest).await?) }).await?;
+            self.ownership
+                .change(Operation::Put, async { Ok(self.bucket.client.put(&path, rest).await?) })
+                .await?;
         }
-        self.counters.copied_bytes.add(length);
+        self.bucket.counters.copied_bytes.add(length);
         Ok(part)
     }
 }

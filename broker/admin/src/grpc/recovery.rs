@@ -242,7 +242,8 @@ impl AdminService {
         let origin = self.origin(&store).await?;
         let (generation, catalog) = (origin.generation, &origin.catalog);
         let image = self.image.current();
-        let owner = store.owner().await.map_err(of_store)?.filter(|owner| owner.generation >= generation);
+        let owner =
+            store.ownership().owner().await.map_err(of_store)?.filter(|owner| owner.generation >= generation);
         let owner =
             owner.ok_or_else(|| cannot("the store has changed meanwhile", "run the command again"))?;
         let is_owner = owner.cluster_id == image.cluster_id();
@@ -285,12 +286,14 @@ impl AdminService {
         let restores = request.step() == Step::Restore;
         if restores && !is_owner {
             self.check_change(by).await?;
-            if store.claim(owner.generation + 1).await.map_err(of_store)?.cluster_id != image.cluster_id() {
+            if store.ownership().claim(owner.generation + 1).await.map_err(of_store)?.cluster_id
+                != image.cluster_id()
+            {
                 return Err(cannot("another cluster has taken over the store at the same time", ""));
             }
             tracing::warn!(target: "ottla::audit", %by, plane = "admin", what = catalog.cluster_id, "took over the tiered storage of another cluster");
         }
-        let (notes, noted_ms) = store.origin_notes(&origin).await.map_err(of_store)?;
+        let (notes, noted_ms) = store.notes().origin_notes(&origin).await.map_err(of_store)?;
         let wanted = catalog.topics.iter().filter(|topic| is_wanted(&topic.name));
         let finding = wanted.map(|topic| find(&store, &image, &notes, topic)).collect::<Vec<_>>();
         let found: Vec<_> =
@@ -343,7 +346,7 @@ impl AdminService {
     /// The cluster that has left the store.
     async fn origin(&self, store: &TierStore) -> Result<Origin, Status> {
         let url = store.url();
-        let origin = store.origin(self.image.current().cluster_id()).await.map_err(of_store)?;
+        let origin = store.notes().origin(self.image.current().cluster_id()).await.map_err(of_store)?;
         let nothing = || {
             cannot(
                 &format!("no other cluster has left anything in {url}"),

@@ -36,7 +36,7 @@ impl Collector for Tier {
             (
                 "tier_store_foreign",
                 "1 if this node cannot write to tiered storage because another cluster owns it, or because a recovery is not finished",
-                i64::from(store.foreign_owner().is_some() || store.is_recovering()),
+                i64::from(store.ownership().foreign_owner().is_some() || store.ownership().is_recovering()),
             ),
             (
                 "tier_unstored_seconds",
@@ -61,7 +61,7 @@ impl Collector for Tier {
             (
                 "tier_cache_bytes",
                 "Disk space used for records that were read back",
-                whole(store.cache_bytes()),
+                whole(store.cache().size_bytes()),
             ),
         ] {
             gauge(&mut encoder, name, help, value)?;

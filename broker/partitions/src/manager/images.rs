@@ -269,9 +269,9 @@ impl ImageApplier<'_> {
     fn tell_store_of_cluster(&self, image: &MetadataImage) {
         if let Some(store) = &self.manager.shared.options.tier {
             let generation = ottla_metadata::tier::owner_generation(image);
-            store.set_cluster(Owner { generation, cluster_id: image.cluster_id().to_owned() });
+            store.ownership().set_cluster(Owner { generation, cluster_id: image.cluster_id().to_owned() });
             if ottla_metadata::tier::has_claimed_store(image) {
-                store.set_claimed();
+                store.ownership().set_claimed();
             }
         }
     }
@@ -290,7 +290,7 @@ impl ImageApplier<'_> {
         };
         store.copy_throttle.set_rate(rate("remote.log.manager.copy.max.bytes.per.second"));
         store.fetch_throttle.set_rate(rate("remote.log.manager.fetch.max.bytes.per.second"));
-        store.set_downloads_max(
+        store.cache().set_downloads_max(
             usize::try_from(self.manager.current_number("remote.log.reader.threads")).unwrap_or(1),
         );
     }

@@ -142,7 +142,7 @@ impl ReplicaManager {
         grant: Arc<Grant>,
     ) -> Result<Arc<Self>, OpenError> {
         if let Some(store) = &options.tier {
-            store.clear_cache();
+            store.cache().clear();
         }
         let shared = ReplicaShared::new(options, grant);
         let found = directories.load(&shared, &properties)?;

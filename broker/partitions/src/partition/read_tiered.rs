@@ -107,7 +107,7 @@ impl Place {
         };
         let wants_aborted = fetch.isolation == Isolation::ReadCommitted;
         result.aborted = wants_aborted.then(Vec::new);
-        match store.read(folder, (part, next), wanted, wants_aborted, by) {
+        match store.cache().read(folder, (part, next), wanted, wants_aborted, by) {
             Lookup::Failed => return Ok(unreadable),
             Lookup::Ready(Found::NotBefore(offset)) => return Err(offset),
             Lookup::Ready(Found::Here(records)) if records.length > 0 => {
@@ -129,7 +129,7 @@ impl Place {
         timestamp: i64,
     ) -> Result<Found<FoundOffset>, ErrorCode> {
         let store = store.ok_or(ErrorCode::KafkaStorageError)?;
-        match store.find_time(self.folder, self.part, timestamp, self.offsets) {
+        match store.cache().find_time(self.folder, self.part, timestamp, self.offsets) {
             Lookup::Ready(Found::Here((timestamp, offset, leader_epoch))) => {
                 Ok(Found::Here(FoundOffset { timestamp, offset, leader_epoch }))
             }

@@ -108,7 +108,7 @@ async fn upload(manager: &ReplicaManager, store: &TierStore, mut cuts: Vec<Cut>)
         }
     }
     if !slices.is_empty() {
-        store.upload_shared(&topic, slices).await?;
+        store.uploader().upload_shared(&topic, slices).await?;
         if super::leader::is_abandoned(manager, &topic) {
             // Its folder may have been deleted before the upload ended.
             return store.delete_prefix(&topic.to_string()).await;

@@ -21,7 +21,7 @@ pub(super) async fn run(manager: &ReplicaManager, store: &TierStore, controller:
         }
         let image = manager.image();
         let claim = RestoreTopics { owner_generation: 1, ..RestoreTopics::default() };
-        if store.was_claimed()
+        if store.ownership().was_claimed()
             && !has_claimed_store(&image)
             && let Err(error) = controller.submit(claim, ControllerClient::PATIENCE).await
         {

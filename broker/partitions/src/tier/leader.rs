@@ -180,7 +180,7 @@ pub(super) async fn carry_out(
         }
         Job::Upload(mut source) => {
             manager.image().cluster_id().clone_into(&mut source.footer.cluster_id);
-            Done::Uploaded(store.upload(folder, source).await?)
+            Done::Uploaded(store.uploader().upload(folder, source).await?)
         }
         Job::Delete(offset) => {
             store.delete_below(folder, offset).await?;

@@ -85,7 +85,7 @@ pub fn start(
 /// When a download has ended, waiting fetches look again.
 async fn wake_readers(manager: &ReplicaManager, store: &TierStore) {
     loop {
-        for Folder { topic_id, partition: index, .. } in store.arrivals().await {
+        for Folder { topic_id, partition: index, .. } in store.cache().arrivals().await {
             if let Some(partition) = manager.by_id(PartitionId { topic_id, index }) {
                 // The partition's lock can wait for a disk.
                 tokio::task::spawn_blocking(move || {
@@ -131,12 +131,13 @@ impl ReplicaManager {
         if let Some(down) = store.down_for() {
             return Some(format!("cannot use {url} for {} s", down.as_secs()));
         }
-        if let Some(Owner { cluster_id, .. }) = store.foreign_owner() {
+        if let Some(Owner { cluster_id, .. }) = store.ownership().foreign_owner() {
             return Some(format!(
                 "{url} belongs to cluster {cluster_id}; use another ottla.tier.url, or run 'ottla tier recover'"
             ));
         }
         store
+            .ownership()
             .is_recovering()
             .then(|| format!("the recovery from {url} is not finished; run 'ottla tier recover' again"))
     }

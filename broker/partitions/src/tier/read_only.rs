@@ -52,7 +52,7 @@ async fn round(
     controller: &ControllerClient,
 ) -> Result<(), StoreError> {
     let image = manager.image();
-    let Some(origin) = store.origin(image.cluster_id()).await? else {
+    let Some(origin) = store.notes().origin(image.cluster_id()).await? else {
         warn("", "the store has no catalog yet; check ottla.tier.url");
         return Ok(());
     };
@@ -61,8 +61,8 @@ async fn round(
     {
         warn("", &error.to_string());
     }
-    let (notes, _) = store.origin_notes(&origin).await?;
-    let (manager, missed, at) = (Arc::clone(manager), store.take_missed(), Instant::now());
+    let (notes, _) = store.notes().origin_notes(&origin).await?;
+    let (manager, missed, at) = (Arc::clone(manager), store.cache().take_missed(), Instant::now());
     on_disk(move || {
         let topics: HashMap<&[u8], &CatalogTopic> =
             origin.catalog.topics.iter().map(|topic| (&*topic.topic_id, topic)).collect();

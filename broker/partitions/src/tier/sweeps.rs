@@ -54,7 +54,7 @@ pub(super) async fn run(manager: &ReplicaManager, store: &TierStore) {
 }
 
 pub(super) async fn own_notes(store: &TierStore) -> Result<Notes, StoreError> {
-    store.replica_notes(store.notes_generation().await?).await
+    store.notes().replica_notes(store.ownership().notes_generation().await?).await
 }
 
 pub(super) async fn sweep(

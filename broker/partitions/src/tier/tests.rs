@@ -228,7 +228,7 @@ impl Pair {
                 return Err(result.error);
             }
             let Some(slice) = result.slice else {
-                tokio::time::timeout(Duration::from_secs(60), self.brokers[at].store.arrivals())
+                tokio::time::timeout(Duration::from_secs(60), self.brokers[at].store.cache().arrivals())
                     .await
                     .unwrap();
                 continue;
@@ -258,7 +258,7 @@ impl Pair {
     /// Like the sweep, it may fail.
     async fn write_note(&self, at: usize) {
         let Broker { manager, store } = &self.brokers[at];
-        _ = store.put_note(Note::Replicas(id(at)), seal(&notes::replica_notes(manager), 0).unwrap()).await;
+        _ = store.notes().put(Note::Replicas(id(at)), seal(&notes::replica_notes(manager), 0).unwrap()).await;
     }
 
     async fn sweep(&self, at: usize) {
@@ -279,7 +279,7 @@ impl Pair {
         let slices: Vec<_> = slices.values().flatten().map(|part| part.object).collect();
         let own: Vec<_> =
             store.list(&folder, i64::MAX).await.unwrap().iter().map(|(name, _)| *name).collect();
-        Extent::of(&own, &slices, &store.replica_notes(1).await.unwrap().of(&folder), None)
+        Extent::of(&own, &slices, &store.notes().replica_notes(1).await.unwrap().of(&folder), None)
     }
 
     /// The values that a recovered cluster would serve, by their offsets.
