@@ -12,10 +12,13 @@ use crate::segment_file::ToPath;
 pub(crate) mod faults;
 
 #[cfg(test)]
-use faults::before;
-#[cfg(test)]
 use ottla_files::Change;
 use ottla_files::Durability;
+
+#[cfg(test)]
+fn before(change: &Change<'_>) -> Result<(), LogError> {
+    faults::may_change(change).map_err(LogError::io("injected fault at", faults::path_of(change)))
+}
 
 /// Tells the tests of a change; outside of tests it is nothing.
 macro_rules! watched {

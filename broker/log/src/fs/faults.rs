@@ -7,8 +7,6 @@ use std::path::{Path, PathBuf};
 
 use ottla_files::Change;
 
-use crate::error::LogError;
-
 /// A change that was made, owned.
 #[derive(Debug, Clone)]
 pub(crate) enum Made {
@@ -60,11 +58,7 @@ pub(crate) fn note(number: usize) {
 }
 
 /// Called before each change; an error is what the system would have said.
-pub(super) fn before(change: &Change<'_>) -> Result<(), LogError> {
-    may_change(change).map_err(LogError::io("injected fault at", path_of(change)))
-}
-
-/// The same, for who names the file.
+/// Notes a change that is about to happen, or refuses it.
 pub(super) fn may_change(change: &Change<'_>) -> io::Result<()> {
     WATCHER.with_borrow_mut(|place| {
         let Some(watcher) = place else { return Ok(()) };
@@ -88,7 +82,7 @@ pub(super) fn may_change(change: &Change<'_>) -> io::Result<()> {
     })
 }
 
-fn path_of<'a>(change: &Change<'a>) -> &'a Path {
+pub(super) fn path_of<'a>(change: &Change<'a>) -> &'a Path {
     match *change {
         Change::Create(path)
         | Change::Write(path, ..)
