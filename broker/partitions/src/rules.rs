@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_coordinator::transaction::verification::VerificationGuard;
 use ottla_log::LogConfig;
 use ottla_metadata::config::{self, SchemaValidation, TierLimits, TopicConfig};
 use ottla_metadata::image::MetadataImage;
 use ottla_replica::MachineOptions;
+use ottla_replica::verification::VerificationGuard;
 use ottla_tier::{Limits, TierRules};
 use ottla_wire::compression::Codec;
 use ottla_wire::error_code::ErrorCode;

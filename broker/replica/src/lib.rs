@@ -8,14 +8,18 @@
 //! | [`follower`] | where a follower truncates its log, and which high watermark it may use (KIP-101, KIP-279, KIP-320) |
 //! | [`fetch_session`] | incremental fetch sessions (KIP-227), and which ones to keep |
 //! | [`on_disk`] | what becomes of the replicas that a broker finds on its disks |
+//! | [`verification`] | what a leader knows while it asks whether a transaction has its partition (KIP-890) |
+//! | [`ended`] | the markers that a leader has written, so that a late copy ends no other transaction |
 #![warn(missing_docs)]
 
+pub mod ended;
 pub mod fetch_session;
 pub mod follower;
 mod leader;
 pub mod on_disk;
 pub mod partition;
 mod predecessors;
+pub mod verification;
 
 pub use leader::{FollowerView, IsrMember};
 pub use partition::{

@@ -180,7 +180,7 @@ pub struct SendMarkers {
     pub commit: bool,
     /// The leader epoch of the coordinator's partition.
     pub coordinator_epoch: i32,
-    /// When the end was decided, milliseconds since the Unix epoch; see [`super::ended`].
+    /// When the end was decided, milliseconds since the Unix epoch; see `broker/replica/src/ended.rs`.
     pub decided_ms: i64,
     /// What WriteTxnMarkers 2 carries.
     pub transaction_version: TransactionVersion,

@@ -178,7 +178,7 @@ impl View<'_> {
     }
 
     /// When an end is decided: later than each change before, since partitions tell two ends of a producer apart by it
-    /// (`ended.rs`).
+    /// (`broker/replica/src/ended.rs`).
     fn decided_ms(&self) -> i64 {
         let after = self.current.map_or(self.now_ms, |current| current.last_update_ms.saturating_add(1));
         self.now_ms.max(after)

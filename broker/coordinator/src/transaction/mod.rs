@@ -25,7 +25,6 @@
 mod command;
 mod decide;
 mod describe;
-pub mod ended;
 mod expire;
 mod markers;
 mod records;

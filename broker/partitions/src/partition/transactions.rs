@@ -5,11 +5,11 @@
 //! belongs to it. Otherwise, a late record could arrive after the marker of its transaction and hold back the last stable offset
 //! for ever. Each question has a guard; a marker that arrives between the answer and the append makes the guard invalid.
 
-use ottla_coordinator::transaction::ended::{End, WrittenEnds};
-use ottla_coordinator::transaction::verification::{VerificationGuard, Verifications};
 use ottla_link::Clock;
 use ottla_log::{Log, LogError, Remembered, SharedLimit};
 use ottla_metadata::internal_topics::CONSUMER_OFFSETS;
+use ottla_replica::ended::{End, WrittenEnds};
+use ottla_replica::verification::{VerificationGuard, Verifications};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::records::{BatchHeader, EndTransaction, Marker, end_transaction_marker};
 
@@ -54,7 +54,7 @@ pub struct EndMarker {
     pub coordinator_epoch: i32,
     /// Transactions version 2: each end has an epoch of its own.
     pub raises_epoch: bool,
-    /// When the coordinator decided it, or [`ottla_coordinator::transaction::ended::NOT_TOLD_MS`].
+    /// When the coordinator decided it, or [`ottla_replica::ended::NOT_TOLD_MS`].
     pub decided_ms: i64,
 }
 

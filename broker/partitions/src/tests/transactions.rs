@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_coordinator::transaction::ended::NOT_TOLD_MS;
-use ottla_coordinator::transaction::verification::VerificationGuard;
 use ottla_link::{Clock, Grant};
+use ottla_replica::ended::NOT_TOLD_MS;
+use ottla_replica::verification::VerificationGuard;
 use ottla_test_images::{TOPIC, image};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::records::{BatchBuilder, BatchOptions};

@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_coordinator::group::TopicPartition;
-use ottla_coordinator::transaction::verification::{VerificationGuard, error_for_produce};
+use ottla_coordinator::transaction::verification::error_for_produce;
 use ottla_coordinator_runtime::caller::Caller;
 use ottla_coordinator_runtime::transactions::verification::Question;
 use ottla_partitions::{Partition, TransactionCheck, is_transactional};
+use ottla_replica::verification::VerificationGuard;
 use ottla_wire::encode::Records;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::ProduceRequest;

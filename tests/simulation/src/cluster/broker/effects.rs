@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use ottla_coordinator::transaction::ended::WrittenEnds;
-use ottla_coordinator::transaction::verification::Verifications;
 use ottla_metadata::image::{BrokerId, MetadataImage};
+use ottla_replica::ended::WrittenEnds;
+use ottla_replica::verification::Verifications;
 use ottla_replica::{AckState, Effect, Effects, Input, IsrAnswer, IsrState, Now};
 use ottla_wire::error_code::ErrorCode;
 

@@ -16,10 +16,10 @@ mod transactions;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ottla_coordinator::transaction::ended::WrittenEnds;
-use ottla_coordinator::transaction::verification::Verifications;
 use ottla_coordinator::transaction::{MarkerOutcome, TransactionVersion};
 use ottla_metadata::image::MetadataImage;
+use ottla_replica::ended::WrittenEnds;
+use ottla_replica::verification::Verifications;
 use ottla_replica::{Effects, IsrAnswer, MachineOptions, Now};
 use ottla_wire::error_code::ErrorCode;
 

@@ -1,9 +1,9 @@
 //! Answers clients that write and read. It checks appends as `broker/partitions/src` does.
 
-use ottla_coordinator::transaction::ended::End;
-use ottla_coordinator::transaction::verification::VerificationGuard;
 use ottla_log::producer_state::Verdict;
 use ottla_replica::Effects;
+use ottla_replica::ended::End;
+use ottla_replica::verification::VerificationGuard;
 use ottla_wire::error_code::ErrorCode;
 
 use super::transactions::Produce;

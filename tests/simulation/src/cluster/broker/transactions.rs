@@ -2,9 +2,8 @@
 //! `broker/api/src/handlers/produce/transactional.rs`: which records need a question to the coordinator first, and markers.
 
 use ottla_coordinator::group::Transaction;
-use ottla_coordinator::transaction::verification::{
-    VerificationGuard, error_for_produce, error_for_txn_offset_commit,
-};
+use ottla_coordinator::transaction::verification::{error_for_produce, error_for_txn_offset_commit};
+use ottla_replica::verification::VerificationGuard;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 

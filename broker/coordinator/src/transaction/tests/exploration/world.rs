@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_replica::ended::{End, WrittenEnds};
+use ottla_replica::verification::{VerificationGuard, Verifications};
+
 use super::super::*;
 use super::super::{COORDINATOR_EPOCH, ID, V0, granted, partition};
-use crate::transaction::ended::{End, WrittenEnds};
-use crate::transaction::verification::{VerificationGuard, Verifications};
 
 /// What a producer does, one after the other. It waits for each answer, unless said otherwise.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,7 +4,7 @@
 //! If a marker is not answered, the coordinator sends it again. If the first one was only late, it may arrive when the next
 //! transaction is already open. From transaction version 2 on, each transaction ends with its own epoch, and the log refuses the
 //! late marker. A classic producer keeps its epoch, and the coordinator may be the same too. Then only the time of the decision
-//! tells the two markers apart: no two transactions of one transactional id end at the same time (`decide.rs`).
+//! tells the two markers apart: no two transactions of one transactional id end at the same time (the coordinator sees to that).
 //!
 //! This memory is not in the log. A leader that lost the partition and got it back does not have it any more.
 
