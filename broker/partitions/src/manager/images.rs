@@ -85,7 +85,7 @@ impl ImageApplier<'_> {
         self.manager.directories.finish_renaming(&self.manager.shared, &mut renamed);
         if let Some(configs) = &changes.configs {
             self.apply_configs(new, configs);
-            self.tell_cleanup(self.applied.has_image.then_some(&*old), new);
+            self.tell_cleanup((!is_first).then_some(&*old), new);
         }
         if is_first {
             self.manager.resume_moves();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use ottla_link::{Clock, Grant};
@@ -18,6 +18,7 @@ use ottla_replica::{Assignment, Input, Rivals};
 use ottla_test_images::{TOPIC, image, image_of, partition_record};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::records::{BatchBuilder, BatchOptions};
+use tracing::span;
 use uuid::Uuid;
 
 use super::*;
@@ -290,4 +291,43 @@ fn a_search_by_time_can_pause_inside_a_partition() {
     let found =
         partition.reader().search_offset(OffsetSearch::new(OffsetQuery::AtOrAfter(6), None, -1), &mut pause);
     assert_eq!((found.unwrap().offset, pauses), (BATCHES, 2));
+}
+
+/// Counts the log lines that say that cleanup is off.
+#[derive(Default)]
+struct CleanupWarnings(AtomicUsize);
+
+impl tracing::Subscriber for CleanupWarnings {
+    fn event(&self, event: &tracing::Event<'_>) {
+        event.record(&mut |_: &tracing::field::Field, value: &dyn std::fmt::Debug| {
+            let is_warning = format!("{value:?}").starts_with("ottla.cleanup.enable is false");
+            self.0.fetch_add(usize::from(is_warning), Ordering::Relaxed);
+        });
+    }
+
+    fn enabled(&self, _: &tracing::Metadata<'_>) -> bool {
+        true
+    }
+
+    fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {
+        span::Id::from_u64(1)
+    }
+
+    fn record(&self, _: &span::Id, _: &span::Record<'_>) {}
+    fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
+    fn enter(&self, _: &span::Id) {}
+    fn exit(&self, _: &span::Id) {}
+}
+
+#[test]
+fn a_broker_that_starts_without_cleanup_warns_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = ReplicaOptions::new(1, vec![dir.path().to_owned()]);
+    let properties = BTreeMap::from([("ottla.cleanup.enable".to_owned(), "false".to_owned())]);
+    let manager = ReplicaManager::open(options, Arc::new(properties), Arc::new(Grant::new())).unwrap();
+    let (warnings, empty) = (Arc::new(CleanupWarnings::default()), manager.image());
+    for _ in 0..2 {
+        tracing::subscriber::with_default(Arc::clone(&warnings), || manager.apply_image(&empty, None));
+        assert_eq!(warnings.0.load(Ordering::Relaxed), 1);
+    }
 }
