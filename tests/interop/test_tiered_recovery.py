@@ -46,6 +46,12 @@ def parts(store, note):
     return {one["Key"]: one["Size"] for one in found.get("Contents", [])}
 
 
+def listed_parts(store, note):
+    """Without the replaced parts, which stay for some minutes."""
+    head = store.client.get_object(Bucket="records", Key=NOTES + note)["Body"].read()
+    return {key: size for key, size in parts(store, note).items() if bytes.fromhex(key[-16:])[::-1] in head}
+
+
 def await_noted(store, note, text):
     def read(key):
         with contextlib.suppress(store.client.exceptions.NoSuchKey):
@@ -80,7 +86,7 @@ def test_more_than_64_mib_of_schemas_and_of_offsets_come_back(pytestconfig):
         with store.cluster(pytestconfig, **ROOMY) as cluster:
             topic = fill(store, cluster, schemas=80, groups=120)
             for note in ["schemas", "groups/0"]:
-                eventually(60, "only one copy is left", lambda note=note: 64 * MIB < sum(parts(store, note).values()) < 80 * MIB)
+                eventually(60, "one copy is listed", lambda note=note: 64 * MIB < sum(listed_parts(store, note).values()) < 80 * MIB)
                 assert max(parts(store, note).values()) < 6 * MIB
         with store.cluster(pytestconfig, **ROOMY) as cluster:
             assert document(cluster, "tier recover --yes")["groups"] == 121
@@ -93,8 +99,8 @@ def test_a_recovery_restores_what_it_can_and_names_the_rest(pytestconfig):
     with Store() as store:
         with store.cluster(pytestconfig, **ROOMY) as cluster:
             topic = fill(store, cluster, schemas=6, groups=1)
-            eventually(60, "only one copy is left", lambda: len(parts(store, "schemas")) == 2)
-        lost = max(sizes := parts(store, "schemas"), key=sizes.get)
+            eventually(60, "one copy is listed", lambda: len(listed_parts(store, "schemas")) == 2)
+        lost = max(sizes := listed_parts(store, "schemas"), key=sizes.get)
         store.client.delete_object(Bucket="records", Key=lost)
         # This cluster refuses the metadata of the large group.
         with store.cluster(pytestconfig, **OFTEN) as cluster:

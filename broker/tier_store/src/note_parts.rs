@@ -1,10 +1,11 @@
 //! Writes and reads a note in parts ([`ottla_tier::note_parts`]), which are in the folder `<note>.parts`.
 //!
-//! The parts are written first, then the list that replaces the note, and only then the old parts are deleted. So a writer that stops
-//! anywhere leaves a whole note. A part is named after its content, and is uploaded only if the store lacks it.
+//! The parts are written first, and then the list that replaces the note. So a writer that stops anywhere leaves a whole note. Old parts
+//! stay for [`GRACE`]. A part is named after its content, and is uploaded only if the store lacks it.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::{TryStreamExt, future};
@@ -22,6 +23,9 @@ use crate::threads::on_disk;
 
 /// How often a reader begins again because the note was replaced while it read the parts.
 const READ_RETRIES_MAX: usize = 3;
+/// How long a part stays after a writer has seen that the note does not list it. It is longer than a request can take, because nothing
+/// stops the late list of an earlier writer. And a reader may still have the old list.
+const GRACE: Duration = Duration::from_secs(600);
 
 fn path_of_part(note: &Path, name: u64) -> Path {
     Path::from(format!("{note}.parts/part-{name:016x}"))
@@ -31,10 +35,10 @@ fn unreadable(path: &Path, error: &FormatError) -> StoreError {
     FormatError::Damaged(format!("cannot read {path}: {error}")).into()
 }
 
-async fn stored_parts(store: &TierStore, note: &Path) -> Result<HashSet<Path>, StoreError> {
+async fn stored_parts(bucket: &Bucket, note: &Path) -> Result<HashSet<Path>, StoreError> {
     let found =
-        store.bucket.client.list(Some(&Path::from(format!("{note}.parts")))).map_ok(|object| object.location);
-    store.bucket.request(Operation::List, async { Ok(found.try_collect().await?) }).await
+        bucket.client.list(Some(&Path::from(format!("{note}.parts")))).map_ok(|object| object.location);
+    bucket.request(Operation::List, async { Ok(found.try_collect().await?) }).await
 }
 
 /// Keeps one note up to date. A new writer uploads all of it.
@@ -43,8 +47,12 @@ pub struct NoteWriter {
     note: Note,
     /// Its key is secret, so that no client can make two parts get the same name.
     names: RandomState,
-    /// The name of the content that this writer has stored, if that has only one part and no old parts are left.
+    /// The name of the content that this writer has stored, if that has only one part.
     only_part: Option<u64>,
+    /// `false`: the note's folder was empty, and this writer has put nothing there since.
+    may_have_parts: bool,
+    /// Since when this writer has seen each of these parts without a list that names it.
+    unlisted: HashMap<Path, Instant>,
 }
 
 /// What comes next of a note.
@@ -58,17 +66,51 @@ enum Next {
 impl NoteWriter {
     /// A writer that knows nothing of what the store has.
     pub fn new(note: Note) -> Self {
-        Self { note, names: RandomState::new(), only_part: None }
+        let (names, unlisted) = (RandomState::new(), HashMap::new());
+        Self { note, names, only_part: None, may_have_parts: true, unlisted }
     }
 
-    /// Replaces the note if it has changed. `false`: the old one stays for now, so try again soon.
+    /// Makes the next write upload all of the note again. Unlike a new writer, this one still knows how old the unlisted parts are.
+    pub fn start_over(&mut self) {
+        *self = Self { unlisted: std::mem::take(&mut self.unlisted), ..Self::new(self.note) };
+    }
+
+    /// Replaces the note if it has changed, and deletes old parts. `false`: the old note stays for now, so try again soon.
     pub async fn write(&mut self, store: &TierStore, parts: Parts) -> Result<bool, StoreError> {
         let (Next::Part(first, name), parts) = self.next(parts).await? else { return Ok(false) };
-        match self.next(parts).await? {
-            (Next::Unknown, _) => Ok(false),
+        let written = match self.next(parts).await? {
+            (Next::Unknown, _) => return Ok(false),
             (Next::End, _) => self.write_only_part(store, first, name).await.map(|()| true),
             (second, parts) => self.write_parts(store, vec![second, Next::Part(first, name)], parts).await,
+        };
+        // Also after a write that has failed, or their parts would pile up.
+        if self.may_have_parts {
+            // The store logs a failure, and the next write tries again. It must not hold up the other notes.
+            drop(self.delete_old_parts(store).await);
         }
+        written
+    }
+
+    async fn delete_old_parts(&mut self, store: &TierStore) -> Result<(), StoreError> {
+        let note = path_of(store.ownership.notes_generation().await?, self.note);
+        let mut parts = stored_parts(&store.bucket, &note).await?;
+        self.may_have_parts = !parts.is_empty();
+        // The list in the store counts, whoever has written it.
+        if self.may_have_parts
+            && let Some((object, _)) = NoteReader::new(store).object(&note).await?
+            && let Some(names) = note_parts::listed(&object)?
+        {
+            // If this writer has stored a single part, a late list has replaced it.
+            self.only_part = None;
+            for name in names {
+                parts.remove(&path_of_part(&note, name));
+            }
+        }
+        let now = Instant::now();
+        self.unlisted.retain(|part, _| parts.contains(part));
+        let is_old = |part: &Path| now - *self.unlisted.entry(part.clone()).or_insert(now) >= GRACE;
+        let old = parts.into_iter().filter(is_old).collect();
+        store.delete(old).await.map(drop)
     }
 
     async fn next(&self, mut parts: Parts) -> Result<(Next, Parts), StoreError> {
@@ -91,14 +133,10 @@ impl NoteWriter {
         if self.only_part == Some(name) {
             return Ok(());
         }
-        let path = path_of(store.ownership.notes_generation().await?, self.note);
         // A request that fails may still have replaced the note.
-        let old = match self.only_part.take() {
-            Some(_) => HashSet::new(),
-            None => stored_parts(store, &path).await?,
-        };
+        self.only_part = None;
         store.notes().put(self.note, part).await?;
-        self.only_part = store.delete(Vec::from_iter(old)).await.is_ok().then_some(name);
+        self.only_part = Some(name);
         Ok(())
     }
 
@@ -109,9 +147,9 @@ impl NoteWriter {
         mut taken: Vec<Next>,
         mut parts: Parts,
     ) -> Result<bool, StoreError> {
-        self.only_part = None;
+        (self.only_part, self.may_have_parts) = (None, true);
         let note = path_of(store.ownership.notes_generation().await?, self.note);
-        let (stored, mut names) = (stored_parts(store, &note).await?, Vec::new());
+        let (stored, mut names) = (stored_parts(&store.bucket, &note).await?, Vec::new());
         loop {
             let next;
             (next, parts) = match taken.pop() {
@@ -124,6 +162,8 @@ impl NoteWriter {
                 Next::Unknown => return Ok(false),
             };
             let path = path_of_part(&note, name);
+            // The list may arrive even if its request fails.
+            self.unlisted.remove(&path);
             if !stored.contains(&path) {
                 let put = async { Ok(store.bucket.client.put(&path, part.into()).await.map(drop)?) };
                 store.ownership.change(Operation::Put, put).await?;
@@ -131,15 +171,13 @@ impl NoteWriter {
             names.push(name);
         }
         let own: HashSet<Path> = names.iter().map(|name| path_of_part(&note, *name)).collect();
-        let stored = stored_parts(store, &note).await?;
+        let stored = stored_parts(&store.bucket, &note).await?;
         if !own.is_subset(&stored) {
             // Another broker has taken over the note meanwhile, and has deleted them.
             return Ok(false);
         }
-        // Also if nothing has changed: a late request of an earlier writer may have left a list whose parts are gone.
+        // Also if nothing has changed: a late request of an earlier writer may have replaced the list.
         store.notes().put(self.note, note_parts::seal_list(names)?).await?;
-        // The store logs a failure, and the next write tries again. It must not hold up the other notes.
-        drop(store.delete(stored.difference(&own).cloned().collect()).await);
         Ok(true)
     }
 }
@@ -177,11 +215,25 @@ impl<'a> NoteReader<'a> {
     pub async fn group_parts(self, origin: &Origin) -> Result<Vec<(u32, String)>, StoreError> {
         let mut parts = Vec::new();
         for (generation, _) in &origin.topic_ids {
-            for note in self.list_notes(path_of(*generation, "groups")).await? {
+            for partition in self.group_notes(*generation).await? {
+                let note = path_of(*generation, Note::Groups(partition));
                 parts.extend(self.parts_of(&note).await?.into_iter().map(|name| (*generation, name)));
             }
         }
         Ok(parts)
+    }
+
+    /// The partitions of `__consumer_offsets` that have a note, or parts of one.
+    async fn group_notes(self, generation: u32) -> Result<BTreeSet<i32>, StoreError> {
+        let folder = path_of(generation, "groups");
+        let partition = |path: &Path| {
+            let name = path.prefix_match(&folder)?.next()?;
+            name.as_ref().trim_end_matches(".parts").parse::<i32>().ok()
+        };
+        let found = self.bucket.client.list(Some(&folder)).map_ok(|object| partition(&object.location));
+        let found: Vec<_> =
+            self.bucket.request(Operation::List, async { Ok(found.try_collect().await?) }).await?;
+        Ok(found.into_iter().flatten().collect())
     }
 
     /// Reads one of those parts.
@@ -232,7 +284,11 @@ impl<'a> NoteReader<'a> {
     }
 
     async fn parts_of(self, note: &Path) -> Result<Vec<String>, StoreError> {
-        let Some((object, _)) = self.object(note).await? else { return Ok(Vec::new()) };
+        let Some((object, _)) = self.object(note).await? else {
+            // Parts show that there was something to note. Whoever reads the note then learns that it is missing.
+            let has_parts = !stored_parts(self.bucket, note).await?.is_empty();
+            return Ok(Vec::from_iter(has_parts.then(|| note.to_string())));
+        };
         Ok(match note_parts::listed(&object) {
             Ok(Some(names)) => names.into_iter().map(|name| path_of_part(note, name).to_string()).collect(),
             Ok(None) if object.len() == TRAILER_BYTES => Vec::new(),
@@ -283,7 +339,61 @@ mod tests {
         for name in reader.parts_of(&path).await.unwrap() {
             records.extend(reader.part::<SchemaRecords>(&name).await.unwrap().records);
         }
-        (SchemaRecords { records }, stored_parts(store, &path).await.unwrap().len())
+        (SchemaRecords { records }, stored_parts(&store.bucket, &path).await.unwrap().len())
+    }
+
+    /// Writes the note again after the grace period.
+    async fn write_later(writer: &mut NoteWriter, store: &TierStore, parts: Parts) -> bool {
+        writer.unlisted.values_mut().for_each(|since| *since = since.checked_sub(GRACE).unwrap());
+        writer.write(store, parts).await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn the_late_list_of_an_earlier_writer_keeps_its_parts() {
+        let ((_directory, store), mut writer) = (open(), NoteWriter::new(Note::Schemas));
+        NoteWriter::new(Note::Schemas).write(&store, split(&schemas("abc"), 1)).await.unwrap();
+        let (late, _) = store.bucket.get_whole(&path_of(1, Note::Schemas)).await.unwrap();
+        writer.write(&store, split(&schemas("d"), 1)).await.unwrap();
+        assert_eq!(stored(&store).await, (schemas("d"), 3));
+        store.notes().put(Note::Schemas, late).await.unwrap();
+        write_later(&mut writer, &store, split(&schemas("d"), 1)).await;
+        assert_eq!(stored(&store).await, (schemas("abc"), 3));
+        writer.write(&store, split(&schemas("d"), 1)).await.unwrap();
+        assert_eq!(stored(&store).await, (schemas("d"), 3));
+        writer.start_over();
+        write_later(&mut writer, &store, split(&schemas("d"), 1)).await;
+        assert_eq!(stored(&store).await, (schemas("d"), 0));
+    }
+
+    #[tokio::test]
+    async fn the_parts_of_writes_that_never_end_do_not_pile_up() {
+        let ((_directory, store), mut writer) = (open(), NoteWriter::new(Note::Schemas));
+        writer.write(&store, split(&schemas("ab"), 1)).await.unwrap();
+        for keys in ["cd", "ef", "gh"] {
+            assert!(
+                !write_later(&mut writer, &store, Box::new(split(&schemas(keys), 1).chain([None]))).await
+            );
+            assert_eq!(stored(&store).await, (schemas("ab"), 4));
+        }
+    }
+
+    #[tokio::test]
+    async fn parts_without_their_list_are_a_missing_note() {
+        let (directory, store) = open();
+        let origin =
+            Origin { generation: 1, catalog: Catalog::default(), topic_ids: vec![(1, HashSet::new())] };
+        let reader = NoteReader::new(&store);
+        assert!(reader.schema_parts(&origin).await.unwrap().is_empty());
+        for note in [Note::Schemas, Note::Groups(7)] {
+            NoteWriter::new(note).write(&store, split(&schemas("ab"), 1)).await.unwrap();
+            std::fs::remove_file(directory.path().join(path_of(1, note).as_ref())).unwrap();
+        }
+        let names = [Note::Schemas, Note::Groups(7)].map(|note| path_of(1, note).to_string());
+        assert_eq!(reader.schema_parts(&origin).await.unwrap(), names[..1]);
+        assert_eq!(reader.group_parts(&origin).await.unwrap(), [(1, names[1].clone())]);
+        for name in names {
+            assert!(matches!(reader.part::<SchemaRecords>(&name).await, Err(StoreError::Missing(_))));
+        }
     }
 
     #[tokio::test]
@@ -305,9 +415,12 @@ mod tests {
             assert!(!writer.write(&store, Box::new(half)).await.unwrap());
             assert_eq!(stored(&store).await.0, schemas(before));
             assert!(writer.write(&store, split(&schemas(keys), 1)).await.unwrap());
+            assert!(write_later(&mut writer, &store, split(&schemas(keys), 1)).await);
             assert_eq!(stored(&store).await, (schemas(keys), keys.len()));
         }
-        assert!(NoteWriter::new(Note::Schemas).write(&store, split(&schemas("h"), 1)).await.unwrap());
+        let mut writer = NoteWriter::new(Note::Schemas);
+        assert!(writer.write(&store, split(&schemas("h"), 1)).await.unwrap());
+        assert!(write_later(&mut writer, &store, split(&schemas("h"), 1)).await);
         assert_eq!(stored(&store).await, (schemas("h"), 0));
     }
 

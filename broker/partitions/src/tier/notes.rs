@@ -43,6 +43,13 @@ struct Written {
     compared_at: Option<Instant>,
 }
 
+impl Written {
+    fn start_over(&mut self) {
+        self.writer.start_over();
+        (self.since, self.compared_at) = (Instant::now(), None);
+    }
+}
+
 pub(super) async fn run(manager: &Arc<ReplicaManager>, store: &TierStore, offsets: &ReadOffsets) {
     let (mut rounds, mut written) = (rounds(manager), HashMap::<Note, Written>::new());
     let (mut leaders, mut leaders_at) = (None, Instant::now());
@@ -54,12 +61,13 @@ pub(super) async fn run(manager: &Arc<ReplicaManager>, store: &TierStore, offset
             let asked = Arc::clone(manager);
             let now = on_disk(move || digest_of_leaders(&replica_notes(&asked))).await;
             if std::mem::replace(&mut leaders, now) != now {
-                written.retain(|note, _| !matches!(note, Note::Replicas(_)));
+                let replicas = Note::Replicas(manager.shared().options.broker_id);
+                written.entry(replicas).and_modify(Written::start_over);
             }
             leaders_at = Instant::now();
         }
         // Another broker may write it now.
-        written.retain(|note, last| own.contains(note) && last.since.elapsed() < REWRITE_INTERVAL);
+        written.retain(|note, _| own.contains(note));
         for note in own {
             let pause = if matches!(note, Note::Catalog | Note::Schemas) {
                 interval.min(METADATA_INTERVAL)
@@ -69,6 +77,9 @@ pub(super) async fn run(manager: &Arc<ReplicaManager>, store: &TierStore, offset
             let now = Instant::now();
             let new = || Written { writer: NoteWriter::new(note), since: now, compared_at: None };
             let last = written.entry(note).or_insert_with(new);
+            if last.since.elapsed() >= REWRITE_INTERVAL {
+                last.start_over();
+            }
             if last.compared_at.is_some_and(|at| at.elapsed() < pause) {
                 continue;
             }
