@@ -37,6 +37,8 @@ pub(crate) const FAILING_PARTITIONS_MAX: usize = 1_000;
 const PASS_MAX: Duration = Duration::from_millis(50);
 /// Most fetches have fewer partitions with news, and never read the clock.
 const LOOKS_PER_CLOCK_READ: usize = 256;
+/// Nothing wakes a fetch when its quota allows the next download, so it looks again after this time.
+const THROTTLED_PAUSE: Duration = Duration::from_millis(500);
 
 type Permit = dyn Fn(&TopicKey) -> Result<(), ErrorCode> + Send + Sync;
 
@@ -323,6 +325,8 @@ struct Pass {
     bytes: usize,
     /// Something that the client has to hear at once.
     is_urgent: bool,
+    /// The quota for downloads has held records back.
+    is_throttled: bool,
 }
 
 async fn run(
@@ -345,10 +349,11 @@ async fn run(
             return FetchAnswer { is_early: true, ..answer(shell, pass, generation) };
         };
         let next_look = wait.next_look(if pass.bytes > 0 { pass.found.len() } else { 0 });
+        let until = if pass.is_throttled { deadline.min(Instant::now() + THROTTLED_PAUSE) } else { deadline };
         if !put_back(shell, pass) {
             continue; // It was not registered until now: what came before that has to be seen.
         }
-        may_wait = shell.interest.woken_between(next_look, deadline).await;
+        may_wait = shell.interest.woken_between(next_look, until).await || until < deadline;
     }
     FetchAnswer { error: ErrorCode::None, session_id: shell.id, partitions: Vec::new(), is_early: false }
 }
@@ -370,7 +375,7 @@ fn look(
     for slot in marked {
         inner.session.mark_ready(slot);
     }
-    let mut pass = Pass { found: Vec::new(), bytes: 0, is_urgent: false };
+    let mut pass = Pass { found: Vec::new(), bytes: 0, is_urgent: false, is_throttled: false };
     let mut without_room = Vec::new();
     let mut files_left = request.reader.files_left();
     let mut began = None;
@@ -397,6 +402,7 @@ fn look(
         if result.is_throttled || has_not_fit {
             without_room.push(slot);
         }
+        pass.is_throttled |= result.is_throttled && request.replica.is_none();
         let said = summary(&result);
         if inner.session.has_news(slot, &said) {
             pass.bytes += said.records_bytes;

@@ -3,7 +3,7 @@
 mod durability;
 mod images;
 mod moves;
-mod requests;
+pub(crate) mod requests;
 mod transactions;
 
 use super::*;

@@ -50,7 +50,7 @@ impl Node {
     }
 }
 
-fn request((session_id, session_epoch): (i32, i32), asked: &[(i32, i64)]) -> FetchRequest {
+pub(crate) fn request((session_id, session_epoch): (i32, i32), asked: &[(i32, i64)]) -> FetchRequest {
     FetchRequest {
         wait_ms_max: 0,
         bytes_min: 1,

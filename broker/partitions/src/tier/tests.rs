@@ -340,6 +340,29 @@ async fn a_replica_keeps_its_records_until_its_own_index_lists_them() {
 }
 
 #[tokio::test]
+async fn a_fetch_that_the_download_quota_holds_back_looks_again_soon() {
+    let pair = Pair::new();
+    pair.produce(10);
+    pair.lead().await;
+    pair.retain();
+    let Broker { manager, store } = &pair.brokers[0];
+    let asked = std::sync::atomic::AtomicUsize::new(0);
+    // A fetch looks twice before it waits.
+    let quota =
+        crate::DownloadQuota::new(move |_| asked.fetch_add(1, std::sync::atomic::Ordering::Relaxed) >= 3);
+    let request = crate::FetchRequest {
+        wait_ms_max: 600_000,
+        download_quota: Some(quota),
+        ..crate::tests::requests::request((0, -1), &[(0, 0)])
+    };
+    let sessions = crate::FetchSessions::new(10);
+    tokio::select! {
+        _ = sessions.fetch(manager, request) => panic!("nothing has been downloaded yet"),
+        arrived = tokio::time::timeout(Duration::from_secs(30), store.cache().arrivals()) => assert!(arrived.is_ok()),
+    }
+}
+
+#[tokio::test]
 async fn objects_stay_until_every_replica_has_moved_its_log_start() {
     let pair = Pair::new();
     pair.produce(10);
