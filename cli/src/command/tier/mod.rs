@@ -2,6 +2,7 @@
 
 mod recover;
 mod recover_offsets;
+mod recover_schemas;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

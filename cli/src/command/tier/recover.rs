@@ -6,15 +6,14 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use ottla_client::cluster::Cluster;
 use ottla_client::producer::{Producer, ProducerOptions};
-use ottla_client::records::NewRecord;
 use ottla_metadata::internal_topics::SCHEMAS;
 use ottla_proto::admin::recover_tier_request::Step;
 use ottla_proto::admin::{RecoverTierReply, RecoverTierRequest, RecoveredTopic};
-use ottla_proto::tier::SchemaRecord;
 use ottla_wire::compression::Codec;
 use serde::Serialize;
 
 use super::recover_offsets::Offsets;
+use super::recover_schemas::PresentSchemas;
 use crate::admin::Admin;
 use crate::bootstrap::bootstrap;
 use crate::confirm::confirm;
@@ -216,7 +215,7 @@ impl Written {
         }
     }
 
-    /// After an interruption, all records are written again. They replace each other in the same order, so the result is the same.
+    /// After an interruption, this writes only the records that are still missing. It counts all of them.
     async fn write_schemas(
         &mut self,
         admin: &mut Admin,
@@ -226,10 +225,11 @@ impl Written {
         let mut producer = None;
         if let Some(mut cluster) = cluster.filter(|_| !parts.is_empty()) {
             cluster.refresh_until(&[SCHEMAS.to_owned()], Instant::now() + cluster.timeout()).await?;
+            let (present, cluster) = PresentSchemas::read(cluster).await?;
             let options = ProducerOptions { acks: -1, codec: Codec::None };
-            producer = Some(Producer::new(cluster, SCHEMAS, options).await?);
+            producer = Some((Producer::new(cluster, SCHEMAS, options).await?, present));
         }
-        for part in parts {
+        for (index, part) in (0..).zip(parts) {
             let records = match read_part(admin, Step::ReadSchemas, part).await {
                 Ok(read) => read.schemas,
                 Err(failure) => {
@@ -238,12 +238,9 @@ impl Written {
                 }
             };
             let count = records.len();
-            if let Some(producer) = &mut producer {
-                for SchemaRecord { key, value, timestamp_ms } in records {
-                    let (partition, timestamp_ms, key) = (Some(0), Some(timestamp_ms), Some(key));
-                    producer
-                        .add(0, NewRecord { partition, timestamp_ms, key, value, headers: Vec::new() })
-                        .await?;
+            if let Some((producer, present)) = &mut producer {
+                for record in present.missing(index, records) {
+                    producer.add(0, record).await?;
                 }
                 producer.flush().await?;
             }
