@@ -1,21 +1,69 @@
-//! Tracks appends until they are committed or have failed, then updates the groups and answers the requests that wait for them.
+//! Tracks appends until they are committed or have failed, with the replies that wait for them.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 
 use super::command::{
-    Append, CoordinatorRecord, Effects, JoinReply, LeaveReply, Now, OffsetDeleteReply, Reply, RequestToken,
+    Append, CoordinatorRecord, JoinReply, LeaveReply, OffsetDeleteReply, Protocol, Reply, RequestToken,
     SyncReply, Ticket, Transaction,
 };
-use super::join;
-use super::member::LiveGroup;
 use super::state::TopicPartition;
-use super::sync::PendingAssignment;
-use super::{GroupCoordinator, Turn};
 use crate::consumer_group::ConsumerHeartbeatReply;
 use crate::memory;
 use crate::share_group::ShareHeartbeatReply;
 use crate::streams_group::StreamsHeartbeatReply;
+
+/// A reply, and the request that it is for.
+pub(crate) type Answer = (RequestToken, Reply);
+
+/// The appends of all groups that have no result yet.
+#[derive(Debug, Default)]
+pub(crate) struct Appends {
+    pending: BTreeMap<Ticket, PendingAppend>,
+    last_ticket: u64,
+    /// Only groups that have pending appends.
+    groups: BTreeMap<Text, InFlight>,
+    /// Partitions whose tombstones are not built yet, by group. Clients no longer get their offsets. After a failover, the next
+    /// leader finds these offsets again.
+    delayed_tombstones: BTreeMap<Text, BTreeSet<TopicPartition>>,
+    /// Of all pending appends.
+    tombstones_bytes: usize,
+}
+
+/// The pending appends of one group. They outlast the group's deletion or change of kind, because the log has them first.
+#[derive(Debug, Default)]
+pub(crate) struct InFlight {
+    appends: u32,
+    /// Partitions whose offsets they commit or delete. A deletion must cover them, because the log has them first; an expiry must
+    /// leave them alone.
+    partitions: BTreeMap<TopicPartition, OnTheirWay>,
+    /// Estimated memory for the offsets that they commit. Otherwise a client could send any number before the first counts.
+    offsets_bytes: usize,
+    /// The last one whose records the group has applied already.
+    last_ahead: Option<Ticket>,
+}
+
+/// How many commits and deletions of a partition's offset are on their way to the log.
+#[derive(Debug, Clone, Copy, Default)]
+struct OnTheirWay {
+    /// All of them.
+    all: u32,
+    /// Of transactions.
+    transactional: u32,
+}
+
+/// Commits or tombstones of offsets, for one append.
+#[derive(Debug, Default)]
+pub(crate) struct OffsetRecords {
+    pub(crate) records: Vec<CoordinatorRecord>,
+    pub(crate) partitions: Vec<TopicPartition>,
+    pub(crate) transaction: Option<Transaction>,
+    /// How much they count towards the limit on tombstones in flight.
+    pub(crate) tombstones_bytes: usize,
+}
 
 /// An append on its way.
 #[derive(Debug)]
@@ -25,20 +73,20 @@ pub(super) struct PendingAppend {
     partitions: Vec<TopicPartition>,
     /// Whether these are of a transaction.
     is_transactional: bool,
-    pub(super) then: Then,
-    /// Of a consumer group, which is ahead of the log by these.
+    then: Then,
+    /// Records that a consumer, share or streams group has applied already.
     pub(super) ahead: Vec<CoordinatorRecord>,
     /// Answers that changed nothing themselves, but tell what this append makes true.
-    pub(super) followers: Vec<(RequestToken, Reply)>,
+    followers: Vec<Answer>,
     /// Its part of the tombstones on their way.
-    pub(super) tombstones_bytes: usize,
+    tombstones_bytes: usize,
     /// Estimated memory for the offsets that it commits.
     offsets_bytes: usize,
 }
 
 /// What follows from an append's fate.
 #[derive(Debug)]
-pub(super) enum Then {
+pub(crate) enum Then {
     /// Nothing.
     Nothing,
     /// The reply if it is committed; its form with an error if not.
@@ -48,169 +96,227 @@ pub(super) enum Then {
     /// The generation's assignment counts.
     Assigned(PendingAssignment),
     /// A returned static member holds its place.
-    Replaced(join::StaticReplacement),
-    /// The group is gone.
-    Deleted(Option<RequestToken>),
+    Replaced(StaticReplacement),
 }
 
-impl Turn<'_> {
-    /// Records on their way to the log, of these partitions' offsets if of any.
-    pub(super) fn append(
-        &mut self,
-        group: &mut LiveGroup,
-        records: Vec<CoordinatorRecord>,
-        partitions: Vec<TopicPartition>,
-        transaction: Option<Transaction>,
-        then: Then,
-    ) {
-        self.machinery.tickets += 1;
-        let ticket = Ticket(self.machinery.tickets);
-        group.appends_in_flight += 1;
+/// An assignment on its way to the log.
+#[derive(Debug)]
+pub(crate) struct PendingAssignment {
+    pub(crate) generation: i32,
+    pub(crate) assignments: BTreeMap<Text, Bytes>,
+}
+
+/// A static member came back to a stable group under a new member id; the log must know before it is told.
+#[derive(Debug)]
+pub(crate) struct StaticReplacement {
+    pub(crate) instance: Text,
+    pub(crate) member_id: Text,
+    pub(crate) generation: i32,
+    /// What to go back to if the log does not take it.
+    pub(crate) old_member_id: Text,
+    pub(crate) old_protocols: Vec<Protocol>,
+    pub(crate) old_rebalance_timeout_ms: i32,
+    pub(crate) old_session_timeout_ms: i32,
+    /// The leader before, which is what versions before 9 are told: a leader that learned that it leads would assign.
+    pub(crate) leader_before: Text,
+    pub(crate) supports_skip_assignment: bool,
+}
+
+impl InFlight {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.appends == 0
+    }
+
+    /// The partitions whose offsets are being committed or deleted.
+    pub(crate) fn partitions(&self) -> impl Iterator<Item = &TopicPartition> {
+        self.partitions.keys()
+    }
+
+    pub(crate) fn has(&self, partition: &TopicPartition) -> bool {
+        self.partitions.contains_key(partition)
+    }
+
+    pub(crate) fn has_transactional(&self, partition: &TopicPartition) -> bool {
+        self.partitions.get(partition).is_some_and(|ways| ways.transactional > 0)
+    }
+
+    pub(crate) fn offsets_bytes(&self) -> usize {
+        self.offsets_bytes
+    }
+}
+
+impl Appends {
+    pub(super) fn in_flight(&self, group: &str) -> &InFlight {
+        static NOTHING: InFlight =
+            InFlight { appends: 0, partitions: BTreeMap::new(), offsets_bytes: 0, last_ahead: None };
+        self.groups.get(group).unwrap_or(&NOTHING)
+    }
+
+    pub(super) fn group_of(&self, ticket: Ticket) -> Option<&Text> {
+        self.pending.get(&ticket).map(|pending| &pending.group)
+    }
+
+    pub(super) fn add(&mut self, group: &Text, records: Vec<CoordinatorRecord>, then: Then) -> Append {
+        self.add_offsets(group, OffsetRecords { records, ..OffsetRecords::default() }, then)
+    }
+
+    pub(super) fn add_offsets(&mut self, group: &Text, offsets: OffsetRecords, then: Then) -> Append {
+        let OffsetRecords { records, partitions, transaction, tombstones_bytes } = offsets;
         // A tombstone that came after this append would delete a newer offset.
-        if let Some(waiting) = self.machinery.tombstones.waiting.get_mut(&group.id) {
+        if let Some(delayed) = self.delayed_tombstones.get_mut(group) {
             for partition in &partitions {
-                waiting.remove(partition);
+                delayed.remove(partition);
             }
         }
+        let in_flight = self.groups.entry(group.clone()).or_default();
+        in_flight.appends += 1;
         for partition in &partitions {
-            let ways = group.in_flight.entry(partition.clone()).or_default();
+            let ways = in_flight.partitions.entry(partition.clone()).or_default();
             ways.all += 1;
             ways.transactional += u32::from(transaction.is_some());
         }
         let commits = !partitions.is_empty() && records.iter().all(|record| record.value.is_some());
-        let mut offsets_bytes = 0;
-        if commits {
-            offsets_bytes =
-                memory::of_committing(records.len(), records.iter().map(CoordinatorRecord::bytes).sum());
-            *self.machinery.committing_bytes.entry(group.id.clone()).or_default() += offsets_bytes;
-        }
+        let offsets_bytes = if commits {
+            memory::of_committing(records.len(), records.iter().map(CoordinatorRecord::bytes).sum())
+        } else {
+            0
+        };
+        in_flight.offsets_bytes += offsets_bytes;
+        self.tombstones_bytes += tombstones_bytes;
         let pending = PendingAppend {
-            group: group.id.clone(),
+            group: group.clone(),
             partitions,
             is_transactional: transaction.is_some(),
             then,
             ahead: Vec::new(),
             followers: Vec::new(),
-            tombstones_bytes: 0,
+            tombstones_bytes,
             offsets_bytes,
         };
-        self.machinery.pending.insert(ticket, pending);
-        self.effects.appends.push(Append { ticket, records, transaction });
-    }
-}
-
-impl GroupCoordinator {
-    /// The group that a pending append is about.
-    pub fn group_of(&self, ticket: Ticket) -> Option<&Text> {
-        self.machinery.pending.get(&ticket).map(|pending| &pending.group)
+        self.last_ticket += 1;
+        let ticket = Ticket(self.last_ticket);
+        self.pending.insert(ticket, pending);
+        Append { ticket, records, transaction }
     }
 
-    /// The records of this append are committed and have been applied.
-    pub fn committed(&mut self, now: Now, ticket: Ticket, effects: &mut Effects) {
-        self.settle(now, ticket, None, effects);
-    }
-
-    /// The append failed with this code. Should its records be committed all the same, they are applied like any others.
-    /// One that is only late has not failed: see [`Self::timed_out`]. REQUEST_TIMED_OUT here says that the records are in
-    /// the log and that nobody will tell more of them: consumer groups, which are ahead of the log, count on them, since
-    /// they can only be lost together with this leadership. After any other code they go back to what the log has. So an append
-    /// that was not made must be told before the next request of its group: what was decided after it counted on it.
-    pub fn failed(&mut self, now: Now, ticket: Ticket, error: ErrorCode, effects: &mut Effects) {
-        self.settle(now, ticket, Some(error), effects);
-    }
-
-    /// The append is in the log but was not committed in time. Each client that waits for it gets one error. The append is still
-    /// pending: [`Self::committed`] or [`Self::failed`] reports its result. If a generation could not be logged in time, it is
-    /// given up, and the members begin another one.
-    pub fn timed_out(&mut self, now: Now, ticket: Ticket, effects: &mut Effects) {
-        let Some(pending) = self.machinery.pending.get_mut(&ticket) else { return };
-        if matches!(pending.then, Then::Assigned(_) | Then::Replaced(_)) {
-            self.settle(now, ticket, Some(ErrorCode::RequestTimedOut), effects);
-            return;
+    /// Adds records that the group has applied already, and keeps a copy to rebuild the group from.
+    pub(super) fn add_ahead(
+        &mut self,
+        group: &Text,
+        records: Vec<CoordinatorRecord>,
+        answer: Option<Answer>,
+    ) -> Append {
+        let then = answer.map_or(Then::Nothing, |(token, reply)| Then::MetadataReply(token, reply));
+        let append = self.add(group, records.clone(), then);
+        if let (Some(pending), Some(in_flight)) =
+            (self.pending.get_mut(&append.ticket), self.groups.get_mut(group))
+        {
+            pending.ahead = records;
+            in_flight.last_ahead = Some(append.ticket);
         }
-        let metadata_error = metadata_append_error(ErrorCode::RequestTimedOut);
-        for (token, reply) in std::mem::take(&mut pending.followers) {
-            effects.replies.push((token, reply.failed(metadata_error)));
-        }
-        match std::mem::replace(&mut pending.then, Then::Nothing) {
-            Then::Reply(token, reply) => {
-                let error = offset_append_error(ErrorCode::RequestTimedOut);
-                effects.replies.push((token, reply.failed(error)));
-            }
-            Then::MetadataReply(token, reply) => effects.replies.push((token, reply.failed(metadata_error))),
-            Then::Deleted(token) => {
-                pending.then = Then::Deleted(None);
-                effects.replies.extend(token.map(|token| (token, Reply::DeleteGroup(metadata_error))));
-            }
-            Then::Nothing | Then::Assigned(_) | Then::Replaced(_) => {}
-        }
+        append
     }
 
-    fn settle(&mut self, now: Now, ticket: Ticket, error: Option<ErrorCode>, effects: &mut Effects) {
-        let Some(pending) = self.machinery.pending.remove(&ticket) else { return };
-        if let Some(bytes) = self.machinery.committing_bytes.get_mut(&pending.group) {
-            *bytes -= pending.offsets_bytes;
-            if *bytes == 0 {
-                self.machinery.committing_bytes.remove(&pending.group);
-            }
-        }
-        if let Some(group) = self.groups.get_mut(&pending.group) {
-            group.appends_in_flight -= 1;
+    /// Where an answer waits until the log has caught up with the group. `None`: it has.
+    pub(super) fn followers(&mut self, group: &str) -> Option<&mut Vec<Answer>> {
+        let ticket = self.groups.get(group)?.last_ahead?;
+        self.pending.get_mut(&ticket).map(|pending| &mut pending.followers)
+    }
+
+    /// The records by which a group is still ahead of the log after one of its appends has failed. Answers wait for these from now on.
+    pub(super) fn still_ahead(&mut self, group: &Text) -> Vec<CoordinatorRecord> {
+        let Some(in_flight) = self.groups.get_mut(group) else { return Vec::new() };
+        let ahead =
+            self.pending.iter().filter(|(_, pending)| pending.group == *group && !pending.ahead.is_empty());
+        in_flight.last_ahead = ahead.clone().next_back().map(|(ticket, _)| *ticket);
+        ahead.flat_map(|(_, pending)| &pending.ahead).cloned().collect()
+    }
+
+    /// Takes out an append that has a result.
+    pub(super) fn remove(&mut self, ticket: Ticket) -> Option<PendingAppend> {
+        let pending = self.pending.remove(&ticket)?;
+        self.tombstones_bytes -= pending.tombstones_bytes;
+        if let Some(in_flight) = self.groups.get_mut(&pending.group) {
+            in_flight.appends -= 1;
+            in_flight.offsets_bytes -= pending.offsets_bytes;
             for partition in &pending.partitions {
-                if let Some(ways) = group.in_flight.get_mut(partition) {
+                if let Some(ways) = in_flight.partitions.get_mut(partition) {
                     ways.all -= 1;
                     ways.transactional -= u32::from(pending.is_transactional);
                     if ways.all == 0 {
-                        group.in_flight.remove(partition);
+                        in_flight.partitions.remove(partition);
                     }
                 }
             }
-        }
-        if let Some(error) = error
-            && !pending.ahead.is_empty()
-        {
-            self.consumer_append_failed(now, &pending.group, &pending.ahead, error, effects);
-        }
-        for (token, reply) in pending.followers {
-            let reply = error
-                .map_or_else(|| reply.clone(), |error| reply.clone().failed(metadata_append_error(error)));
-            effects.replies.push((token, reply));
-        }
-        match (pending.then, error) {
-            (Then::Nothing, _) => {}
-            (Then::Reply(token, reply) | Then::MetadataReply(token, reply), None) => {
-                effects.replies.push((token, reply));
-            }
-            (Then::Reply(token, reply), Some(error)) => {
-                effects.replies.push((token, reply.failed(offset_append_error(error))));
-            }
-            (Then::MetadataReply(token, reply), Some(error)) => {
-                effects.replies.push((token, reply.failed(metadata_append_error(error))));
-            }
-            (Then::Assigned(assignment), error) => {
-                let error = error.map(metadata_append_error);
-                self.with_group(now, effects, &pending.group, |turn, group| {
-                    turn.assignment_settled(group, assignment, error);
-                });
-            }
-            (Then::Replaced(replacement), error) => {
-                let error = error.map(metadata_append_error);
-                self.with_group(now, effects, &pending.group, |turn, group| {
-                    turn.replacement_settled(group, replacement, error);
-                });
-            }
-            (Then::Deleted(token), error) => {
-                if let Some(token) = token {
-                    let error = error.map_or(ErrorCode::None, metadata_append_error);
-                    effects.replies.push((token, Reply::DeleteGroup(error)));
-                }
+            if in_flight.is_empty() {
+                self.groups.remove(&pending.group);
             }
         }
-        self.machinery.tombstones.in_flight_bytes -= pending.tombstones_bytes;
-        self.append_waiting_tombstones(now, effects);
-        self.drop_if_gone(&pending.group);
-        self.weigh(&pending.group, effects);
-        self.tick(now, effects);
+        Some(pending)
+    }
+
+    /// Whether the append is a generation of a classic group.
+    pub(super) fn is_generation(&self, ticket: Ticket) -> bool {
+        self.pending
+            .get(&ticket)
+            .is_some_and(|pending| matches!(pending.then, Then::Assigned(_) | Then::Replaced(_)))
+    }
+
+    /// Tells the clients that wait for an append that it takes too long. The append stays pending.
+    pub(super) fn time_out(&mut self, ticket: Ticket, replies: &mut Vec<Answer>) {
+        if let Some(pending) = self.pending.get_mut(&ticket) {
+            pending.answer(Some(ErrorCode::RequestTimedOut), replies);
+        }
+    }
+
+    /// Forgets all appends and sends the clients that wait to the next coordinator. Tickets are never used again.
+    pub(super) fn resign(&mut self, replies: &mut Vec<Answer>) {
+        for pending in self.pending.values_mut() {
+            pending.answer(Some(ErrorCode::NotCoordinator), replies);
+        }
+        self.clear();
+    }
+
+    pub(super) fn clear(&mut self) {
+        *self = Self { last_ticket: self.last_ticket, ..Self::default() };
+    }
+
+    pub(super) fn tombstones_bytes(&self) -> usize {
+        self.tombstones_bytes
+    }
+
+    pub(super) fn delay_tombstones(&mut self, group: &Text, mut partitions: BTreeSet<TopicPartition>) {
+        self.delayed_tombstones.entry(group.clone()).or_default().append(&mut partitions);
+    }
+
+    pub(super) fn delayed_tombstones(&self, group: &str) -> Option<&BTreeSet<TopicPartition>> {
+        self.delayed_tombstones.get(group)
+    }
+
+    /// Takes out the delayed tombstones of one group.
+    pub(super) fn pop_delayed_tombstones(&mut self) -> Option<(Text, BTreeSet<TopicPartition>)> {
+        self.delayed_tombstones.pop_first()
+    }
+}
+
+impl PendingAppend {
+    /// Answers the requests that wait for it, once. A classic group answers for its generation itself: this returns what it needs.
+    pub(super) fn answer(&mut self, error: Option<ErrorCode>, replies: &mut Vec<Answer>) -> Then {
+        let outcome = |reply: Reply, error: Option<ErrorCode>| match error {
+            Some(error) => reply.failed(error),
+            None => reply,
+        };
+        let metadata_error = error.map(metadata_append_error);
+        replies
+            .extend(self.followers.drain(..).map(|(token, reply)| (token, outcome(reply, metadata_error))));
+        match std::mem::replace(&mut self.then, Then::Nothing) {
+            Then::Reply(token, reply) => {
+                replies.push((token, outcome(reply, error.map(offset_append_error))));
+            }
+            Then::MetadataReply(token, reply) => replies.push((token, outcome(reply, metadata_error))),
+            other => return other,
+        }
+        Then::Nothing
     }
 }
 
@@ -243,7 +349,7 @@ impl Reply {
 }
 
 /// What members are told when a generation could not be logged.
-fn metadata_append_error(error: ErrorCode) -> ErrorCode {
+pub(super) fn metadata_append_error(error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::UnknownTopicOrPartition
         | ErrorCode::NotEnoughReplicas

@@ -8,15 +8,15 @@ use std::collections::BTreeSet;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 
+use super::classic::{self, CONSUMER_PROTOCOL_TYPE, own_protocols};
 use super::command::{
-    Heartbeat, Join, JoinReply, Leave, LeaveReply, MemberIdentity, Reply, RequestToken, Sync,
+    Heartbeat, Join, JoinReply, LeaveReply, MemberIdentity, Reply, RequestToken, Sync, SyncReply,
 };
-use super::consumer::encode;
-use super::member::{CONSUMER_PROTOCOL_TYPE, LiveGroup, milliseconds, own_protocols};
-use super::migrate::{classic_assignment, partitions_by_id, subscription_of};
+use super::consumer::{Downgraded, LiveConsumer, encode};
+use super::migrate::{self, classic_assignment, partitions_by_id, subscription_of};
 use super::records::own;
 use super::timers::TimerKind;
-use super::{SyncReply, Turn};
+use super::turn::Turn;
 use crate::consumer_group::update::{self, Update, Updated, interval_is_over};
 use crate::consumer_group::{
     ClassicMetadata, ConsumerGroup, ConsumerMember, MemberMetadata, MemberState, MigrationPolicy, heartbeat,
@@ -30,23 +30,22 @@ struct Joiner {
     former_id: Option<Text>,
 }
 
-impl Turn<'_> {
+impl LiveConsumer {
     /// A JoinGroup on a consumer group with members. The policy decides whether it may have members of both protocols.
-    pub(super) fn join_consumer_group(
+    pub(super) fn classic_join(
         &mut self,
-        group: &mut LiveGroup,
+        turn: &mut Turn<'_>,
         token: RequestToken,
         command: &Join,
-    ) -> Result<(), ErrorCode> {
-        if !self.machinery.topics_known {
+    ) -> Result<Downgraded, ErrorCode> {
+        if !turn.topics_known {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
-        if self.config.consumer.migration_policy == MigrationPolicy::Disabled {
+        if turn.config.consumer.migration_policy == MigrationPolicy::Disabled {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
-        let Some(consumer) = group.consumer.as_deref() else { return Err(ErrorCode::UnknownMemberId) };
         let known_by_all =
-            |name: &Text| consumer.group.classic_protocol_count(name) == consumer.group.classic_count();
+            |name: &Text| self.group.classic_protocol_count(name) == self.group.classic_count();
         if &*command.protocol_type != CONSUMER_PROTOCOL_TYPE
             || !command.protocols.iter().any(|protocol| known_by_all(&protocol.name))
         {
@@ -54,8 +53,8 @@ impl Turn<'_> {
         }
         let is_anonymous = command.member_id.is_empty() && command.group_instance_id.is_none();
         heartbeat::has_room(
-            &consumer.group,
-            &self.config.consumer,
+            &self.group,
+            &turn.config.consumer,
             &command.member_id,
             command.group_instance_id.as_ref(),
         )
@@ -63,47 +62,47 @@ impl Turn<'_> {
         if is_anonymous && command.require_known_member_id {
             // A member with an unknown id can join, so we need not keep this id.
             let member_id = own(&command.new_member_id);
-            self.reply(token, Reply::Join(JoinReply::refused(ErrorCode::MemberIdRequired, member_id)));
-            return Ok(());
+            turn.reply(token, Reply::Join(JoinReply::refused(ErrorCode::MemberIdRequired, member_id)));
+            return Ok(None);
         }
-        let joiner = joiner(&consumer.group, command)?;
+        let joiner = joiner(&self.group, command)?;
         if let Some(former_id) = &joiner.former_id {
             let gone = BTreeSet::from([former_id.clone()]);
-            let was_new = consumer.group.members().get(former_id).is_some_and(|member| !member.is_classic());
-            if was_new && self.downgrades(group, &gone) {
+            let was_new = self.group.members().get(former_id).is_some_and(|member| !member.is_classic());
+            if was_new && migrate::downgrades(&self.group, turn.config, &gone) {
                 // The last member of the consumer protocol comes back as one of the classic protocol.
-                self.downgrade(group, &gone, None).map_err(|refusal| refusal.error)?;
-                self.add_member(group, token, command, joiner.member_id);
-                return Ok(());
+                let mut classic =
+                    migrate::downgrade(self, turn, &gone, None).map_err(|refusal| refusal.error)?;
+                classic::join::add_member(&mut classic, turn, token, command, joiner.member_id);
+                return Ok(Some(classic));
             }
         }
-        self.update_classic_member(group, token, command, &joiner)
+        self.update_classic_member(turn, token, command, &joiner).map(|()| None)
     }
 
     fn update_classic_member(
         &mut self,
-        group: &mut LiveGroup,
+        turn: &mut Turn<'_>,
         token: RequestToken,
         command: &Join,
         joiner: &Joiner,
     ) -> Result<(), ErrorCode> {
-        let Some(consumer) = group.consumer.as_deref() else { return Err(ErrorCode::UnknownMemberId) };
         let (metadata, owned) = {
             let first = command.protocols.first().map(|protocol| &protocol.metadata);
             let subscription = first.and_then(subscription_of).ok_or(ErrorCode::InconsistentGroupProtocol)?;
             let named = subscription.owned_partitions.iter().map(|one| (&one.topic, &one.partitions));
-            let owned = partitions_by_id(&self.machinery.topics, named);
+            let owned = partitions_by_id(turn.topics, named);
             let topics: BTreeSet<Text> = subscription.topics.iter().map(Text::detached).collect();
             (classic_metadata(command, topics, subscription.rack_id.as_ref().map(Text::detached)), owned)
         };
         let Joiner { member_id, former_id } = joiner;
-        let members = consumer.group.members();
+        let members = self.group.members();
         let taken_over =
             former_id.as_ref().and_then(|id| members.get(id)).map(|former| heartbeat::taken_over(former));
         let member = taken_over.as_ref().or_else(|| members.get(member_id).map(|member| &**member));
         let is_changed = member.is_none_or(|member| member.metadata != metadata);
         let told_before = member.map(|member| member.metadata.memory_bytes());
-        memory::check(member_id, told_before, metadata.memory_bytes(), self.machinery.memory_left())
+        memory::check(member_id, told_before, metadata.memory_bytes(), turn.memory_left())
             .map_err(|refusal| refusal.error)?;
         let update = Update {
             member_id,
@@ -113,19 +112,17 @@ impl Turn<'_> {
             owned: Some(&owned),
         };
         let Updated { records: decided, member } = self
-            .with_context(&group.id, Some(consumer), |context| {
-                update::decide(&consumer.group, context, update)
-            })
+            .with_context(turn, |context| update::decide(&self.group, context, update))
             .map_err(|refusal| refusal.error)?;
-        let records = encode(&group.id, &decided).map_err(|_| ErrorCode::UnknownServerError)?;
-        self.apply_decided(group, &decided, None, true);
+        let records = encode(&turn.group_id, &decided).map_err(|_| ErrorCode::UnknownServerError)?;
+        self.apply_decided(turn, &decided, None, true);
         if let Some(former_id) = former_id {
-            self.cancel_member_timers(group, former_id);
+            self.timers.cancel_member(turn, former_id);
         }
-        self.arm_session(group, member_id);
-        self.cancel_consumer_timer(group, TimerKind::Rejoin(member_id.clone()));
-        let sync_ms = milliseconds(member.metadata.rebalance_timeout_ms);
-        self.arm_consumer_timer(group, TimerKind::Resync(member_id.clone()), sync_ms);
+        self.arm_session(turn, member_id);
+        self.timers.cancel(turn, TimerKind::Rejoin(member_id.clone()));
+        let sync_ms = member.metadata.rebalance_timeout_ms;
+        self.timers.arm(turn, TimerKind::Resync(member_id.clone()), sync_ms);
         let reply = JoinReply {
             error: ErrorCode::None,
             generation_id: member.current.epoch,
@@ -136,20 +133,19 @@ impl Turn<'_> {
             member_id: member_id.clone(),
             members: Vec::new(),
         };
-        self.append_ahead(group, records, Some((token, Reply::Join(reply))));
+        turn.append_ahead(records, Some((token, Reply::Join(reply))));
         Ok(())
     }
 
-    /// A SyncGroup on a consumer group.
-    pub(super) fn sync_consumer_group(
+    /// A SyncGroup.
+    pub(super) fn classic_sync(
         &mut self,
-        group: &mut LiveGroup,
+        turn: &mut Turn<'_>,
         token: RequestToken,
         command: &Sync,
     ) -> Result<(), ErrorCode> {
         let instance = command.group_instance_id.as_ref();
-        let Some(consumer) = group.consumer.as_deref() else { return Err(ErrorCode::UnknownMemberId) };
-        let member = classic_member(&consumer.group, &command.member_id, instance)?;
+        let member = classic_member(&self.group, &command.member_id, instance)?;
         if command.generation_id != member.current.epoch {
             return Err(ErrorCode::IllegalGeneration);
         }
@@ -162,8 +158,8 @@ impl Turn<'_> {
         }
         // Who has to let go of partitions first learns which it keeps.
         let lets_go = member.current.state == MemberState::UnrevokedPartitions;
-        if !lets_go && self.is_behind(group, member) {
-            self.ask_to_rejoin(group, &command.member_id);
+        if !lets_go && self.is_behind(turn, member) {
+            self.ask_to_rejoin(turn, &command.member_id);
             return Err(ErrorCode::RebalanceInProgress);
         }
         let protocol_name = protocols.clone().next().map(|(name, _)| name.clone());
@@ -171,84 +167,82 @@ impl Turn<'_> {
             error: ErrorCode::None,
             protocol_type: Some(Text::from_static(CONSUMER_PROTOCOL_TYPE)),
             protocol_name: command.protocol_name.clone().or(protocol_name),
-            assignment: classic_assignment(&self.machinery.topics, member),
+            assignment: classic_assignment(turn.topics, member),
         };
-        self.cancel_consumer_timer(group, TimerKind::Resync(command.member_id.clone()));
-        self.arm_session(group, &command.member_id);
-        self.append_ahead(group, Vec::new(), Some((token, Reply::Sync(reply))));
+        self.timers.cancel(turn, TimerKind::Resync(command.member_id.clone()));
+        self.arm_session(turn, &command.member_id);
+        turn.append_ahead(Vec::new(), Some((token, Reply::Sync(reply))));
         Ok(())
     }
 
-    /// A Heartbeat on a consumer group.
-    pub(super) fn beat_consumer_group(
+    /// A Heartbeat.
+    pub(super) fn classic_heartbeat(
         &mut self,
-        group: &mut LiveGroup,
+        turn: &mut Turn<'_>,
         command: &Heartbeat,
     ) -> Result<(), ErrorCode> {
         let instance = command.group_instance_id.as_ref();
-        let Some(consumer) = group.consumer.as_deref() else { return Err(ErrorCode::UnknownMemberId) };
-        let member = classic_member(&consumer.group, &command.member_id, instance)?;
+        let member = classic_member(&self.group, &command.member_id, instance)?;
         if command.generation_id != member.current.epoch {
             return Err(ErrorCode::IllegalGeneration);
         }
         let rejoins = match member.current.state {
             MemberState::UnrevokedPartitions => true,
             MemberState::UnreleasedPartitions
-                if reconcile::can_go_on(&consumer.group, &command.member_id, member) =>
+                if reconcile::can_go_on(&self.group, &command.member_id, member) =>
             {
                 true
             }
-            _ => self.is_behind(group, member),
+            _ => self.is_behind(turn, member),
         };
-        self.arm_session(group, &command.member_id);
+        self.arm_session(turn, &command.member_id);
         if rejoins {
-            self.ask_to_rejoin(group, &command.member_id);
+            self.ask_to_rejoin(turn, &command.member_id);
             return Err(ErrorCode::RebalanceInProgress);
         }
         Ok(())
     }
 
-    /// A LeaveGroup on a consumer group. An administrator removes static members of both protocols.
-    pub(super) fn leave_consumer_group(
+    /// A LeaveGroup. An administrator removes static members of both protocols.
+    pub(super) fn classic_leave(
         &mut self,
-        group: &mut LiveGroup,
+        turn: &mut Turn<'_>,
         token: RequestToken,
-        command: Leave,
-    ) {
+        leaving: Vec<MemberIdentity>,
+    ) -> Downgraded {
         let mut gone = BTreeSet::new();
-        let mut members = Vec::with_capacity(command.members.len());
-        for identity in command.members {
-            let found = leaver(group, &identity, &gone);
+        let mut members = Vec::with_capacity(leaving.len());
+        for identity in leaving {
+            let found = leaver(&self.group, &identity, &gone);
             let error = found.as_ref().err().copied().unwrap_or(ErrorCode::None);
             gone.extend(found);
             members.push((identity, error));
         }
         let reply = Reply::Leave(LeaveReply { error: ErrorCode::None, members });
         if gone.is_empty() {
-            self.reply(token, reply);
-        } else if let Err(refusal) = self.remove_members(group, &gone, Some((token, reply))) {
-            let reply = LeaveReply { error: refusal.error, members: Vec::new() };
-            self.reply(token, Reply::Leave(reply));
+            turn.reply(token, reply);
+            return None;
         }
+        self.remove_members(turn, &gone, Some((token, reply))).unwrap_or_else(|refusal| {
+            turn.reply(token, Reply::Leave(LeaveReply { error: refusal.error, members: Vec::new() }));
+            None
+        })
     }
 
     /// The group has moved on, and joining again would bring the member to a newer epoch.
-    fn is_behind(&self, group: &LiveGroup, member: &ConsumerMember) -> bool {
-        let Some(consumer) = group.consumer.as_deref() else { return false };
-        let may_assign = self
-            .with_context(&group.id, Some(consumer), |context| interval_is_over(&consumer.group, context));
-        consumer.group.target_epoch > member.current.epoch
-            || (consumer.group.epoch > member.current.epoch && may_assign)
+    fn is_behind(&self, turn: &Turn<'_>, member: &ConsumerMember) -> bool {
+        let may_assign = self.with_context(turn, |context| interval_is_over(&self.group, context));
+        self.group.target_epoch > member.current.epoch
+            || (self.group.epoch > member.current.epoch && may_assign)
     }
 
     /// The member has its rebalance timeout to join again.
-    fn ask_to_rejoin(&mut self, group: &mut LiveGroup, member_id: &Text) {
-        let Some(consumer) = group.consumer.as_deref() else { return };
+    fn ask_to_rejoin(&mut self, turn: &mut Turn<'_>, member_id: &Text) {
         let timeout_ms =
-            consumer.group.members().get(member_id).map_or(0, |member| member.metadata.rebalance_timeout_ms);
+            self.group.members().get(member_id).map_or(0, |member| member.metadata.rebalance_timeout_ms);
         let kind = TimerKind::Rejoin(member_id.clone());
-        if !Self::has_consumer_timer(group, &kind) {
-            self.arm_consumer_timer(group, kind, milliseconds(timeout_ms));
+        if !self.timers.is_armed(&kind) {
+            self.timers.arm(turn, kind, timeout_ms);
         }
     }
 }
@@ -303,14 +297,17 @@ fn classic_member<'a>(
 }
 
 /// The id of a member that is to leave.
-fn leaver(group: &LiveGroup, identity: &MemberIdentity, gone: &BTreeSet<Text>) -> Result<Text, ErrorCode> {
-    let consumer = group.consumer.as_deref().ok_or(ErrorCode::UnknownMemberId)?;
+fn leaver(
+    group: &ConsumerGroup,
+    identity: &MemberIdentity,
+    gone: &BTreeSet<Text>,
+) -> Result<Text, ErrorCode> {
     let instance = identity.group_instance_id.as_ref();
     let member_id = if identity.member_id.is_empty() {
-        let holder = instance.and_then(|instance| consumer.group.static_member(instance));
+        let holder = instance.and_then(|instance| group.static_member(instance));
         holder.cloned().ok_or(ErrorCode::UnknownMemberId)?
     } else {
-        classic_member(&consumer.group, &identity.member_id, instance)?;
+        classic_member(group, &identity.member_id, instance)?;
         own(&identity.member_id)
     };
     if gone.contains(&member_id) { Err(ErrorCode::UnknownMemberId) } else { Ok(member_id) }

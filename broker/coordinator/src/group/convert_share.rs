@@ -9,7 +9,7 @@ use ottla_wire::text::Text;
 
 use super::convert::Client;
 use super::describe_consumer::DescribedPartitions;
-use super::share::{ShareGroupDescription, ShareMemberDescription};
+use super::describe_share::{ShareGroupDescription, ShareMemberDescription};
 use crate::consumer_group::Refusal;
 use crate::share_group::{SHARE_ASSIGNOR, ShareHeartbeat, ShareHeartbeatReply};
 

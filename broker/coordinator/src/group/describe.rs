@@ -6,8 +6,8 @@ use bytes::Bytes;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 
-use super::member::{LiveGroup, Member};
-use super::{GroupCoordinator, GroupState};
+use super::classic::{ClassicGroup, GroupState, Member};
+use super::kind::{GroupKind, LiveGroup};
 
 /// The types of groups, as ListGroups names them.
 const CLASSIC_GROUP_TYPE: &str = "classic";
@@ -70,90 +70,68 @@ pub struct GroupListing {
     pub group_type: &'static str,
 }
 
-impl GroupCoordinator {
-    /// A group as it is now.
-    pub fn describe(&self, group_id: &str) -> Result<GroupDescription, ErrorCode> {
-        if !self.leading {
-            return Err(ErrorCode::NotCoordinator);
-        }
-        // Groups of other kinds are described by requests of their own only, and those as they are committed: one that is
-        // on its way to be another kind is still what the log has.
-        let is_classic =
-            |group: &LiveGroup| group.consumer.is_none() && group.share.is_none() && group.streams.is_none();
-        let live = self.groups.get(group_id).filter(|group| group.state != GroupState::Dead);
-        let logged = || self.durable.group(group_id).filter(|durable| durable.metadata.is_some());
-        let former = live
-            .filter(|group| !is_classic(group))
-            .and_then(|group| logged().map(|durable| LiveGroup::from_durable(group.id.clone(), durable)));
-        let Some(group) = former.as_ref().or(live).filter(|group| is_classic(group)) else {
-            return Ok(GroupDescription {
-                error: ErrorCode::GroupIdNotFound,
-                state: GroupState::Dead,
-                protocol_type: Text::default(),
-                protocol_data: Text::default(),
-                members: Vec::new(),
-            });
-        };
+impl GroupDescription {
+    pub(super) fn of(group: &ClassicGroup) -> Self {
         let stable = group.state == GroupState::Stable;
         let protocol_data = group.protocol_name.clone().filter(|_| stable);
-        Ok(GroupDescription {
+        Self {
             error: ErrorCode::None,
             state: group.state,
             protocol_type: group.protocol_type.clone().unwrap_or_default(),
             protocol_data: protocol_data.unwrap_or_default(),
             members: group.members.values().map(|member| described(group, member, stable)).collect(),
+        }
+    }
+
+    pub(super) fn not_found() -> Self {
+        Self {
+            error: ErrorCode::GroupIdNotFound,
+            state: GroupState::Dead,
+            protocol_type: Text::default(),
+            protocol_data: Text::default(),
+            members: Vec::new(),
+        }
+    }
+}
+
+/// The groups that pass the filter.
+pub(super) fn list<'a>(
+    groups: impl Iterator<Item = &'a LiveGroup>,
+    filter: &GroupFilter,
+) -> Vec<GroupListing> {
+    // There are few types and states, but any number of names in a filter: each is looked for once, not for each group.
+    let mut known: BTreeMap<(bool, &'static str), bool> = BTreeMap::new();
+    let mut passes = |is_type: bool, name: &'static str| {
+        let names = if is_type { &filter.types } else { &filter.states };
+        *known.entry((is_type, name)).or_insert_with(|| {
+            names.is_empty() || names.iter().any(|wanted| wanted.eq_ignore_ascii_case(name))
         })
-    }
-
-    /// How many groups there are by type and state.
-    pub fn counts(&self) -> BTreeMap<(&'static str, &'static str), usize> {
-        let mut counts = BTreeMap::new();
-        for group in self.groups.values().filter(|group| group.state != GroupState::Dead) {
-            *counts.entry(kind_of(group)).or_default() += 1;
-        }
-        counts
-    }
-
-    /// The groups that pass the filter, by id.
-    pub fn list(&self, filter: &GroupFilter) -> Result<Vec<GroupListing>, ErrorCode> {
-        if !self.leading {
-            return Err(ErrorCode::NotCoordinator);
-        }
-        // There are few types and states, but any number of names in a filter: each is looked for once, not for each group.
-        let mut known: BTreeMap<(bool, &'static str), bool> = BTreeMap::new();
-        let mut passes = |is_type: bool, name: &'static str| {
-            let names = if is_type { &filter.types } else { &filter.states };
-            *known.entry((is_type, name)).or_insert_with(|| {
-                names.is_empty() || names.iter().any(|wanted| wanted.eq_ignore_ascii_case(name))
-            })
+    };
+    let listing = |group: &LiveGroup| {
+        let (group_type, state) = type_and_state(&group.kind);
+        let protocol_type = match &group.kind {
+            GroupKind::Classic(classic) => classic.protocol_type.clone().unwrap_or_default(),
+            // These have their type's name.
+            _ => Text::from_static(group_type),
         };
-        let listing = |group: &LiveGroup| {
-            let (group_type, state) = kind_of(group);
-            let protocol_type = match group_type {
-                CLASSIC_GROUP_TYPE => group.protocol_type.clone().unwrap_or_default(),
-                // These have their type's name.
-                other => Text::from_static(other),
-            };
-            GroupListing { group_id: group.id.clone(), protocol_type, state, group_type }
-        };
-        let there = self.groups.values().filter(|group| group.state != GroupState::Dead);
-        let listed =
-            |listing: &GroupListing| passes(true, listing.group_type) && passes(false, listing.state);
-        Ok(there.map(listing).filter(listed).collect())
+        GroupListing { group_id: group.id.clone(), protocol_type, state, group_type }
+    };
+    groups
+        .map(listing)
+        .filter(|listing| passes(true, listing.group_type) && passes(false, listing.state))
+        .collect()
+}
+
+pub(super) fn type_and_state(kind: &GroupKind) -> (&'static str, &'static str) {
+    match kind {
+        GroupKind::Classic(classic) => (CLASSIC_GROUP_TYPE, classic.state.name()),
+        GroupKind::Consumer(consumer) => (CONSUMER_GROUP_TYPE, consumer.group.state().name()),
+        GroupKind::Share(share) => (SHARE_GROUP_TYPE, share.group.state().name()),
+        GroupKind::Streams(streams) => (STREAMS_GROUP_TYPE, streams.group.state().name()),
     }
 }
 
-/// Its type and state.
-fn kind_of(group: &LiveGroup) -> (&'static str, &'static str) {
-    match (&group.consumer, &group.share, &group.streams) {
-        (Some(consumer), ..) => (CONSUMER_GROUP_TYPE, consumer.group.state().name()),
-        (None, Some(share), _) => (SHARE_GROUP_TYPE, share.group.state().name()),
-        (None, None, Some(streams)) => (STREAMS_GROUP_TYPE, streams.group.state().name()),
-        (None, None, None) => (CLASSIC_GROUP_TYPE, group.state.name()),
-    }
-}
-
-fn described(group: &LiveGroup, member: &Member, stable: bool) -> MemberDescription {
+fn described(group: &ClassicGroup, member: &Member, stable: bool) -> MemberDescription {
     MemberDescription {
         member_id: member.member_id.clone(),
         group_instance_id: member.group_instance_id.clone(),

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 use uuid::Uuid;
 
-use super::GroupCoordinator;
 use crate::consumer_group::update::most_wanted;
-use crate::consumer_group::{ConsumerGroupState, ConsumerMember, MemberMetadata, TopicsView};
+use crate::consumer_group::{
+    ConsumerGroup, ConsumerGroupConfig, ConsumerGroupState, ConsumerMember, MemberMetadata, Partitions,
+    TopicsView,
+};
 
 /// Partitions of one topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,57 +59,43 @@ pub struct ConsumerGroupDescription {
     pub members: Vec<ConsumerMemberDescription>,
 }
 
-impl GroupCoordinator {
-    /// A consumer group as it is committed; GROUP_ID_NOT_FOUND if there is none, or a classic one.
-    pub fn describe_consumer_group(&self, group_id: &str) -> Result<ConsumerGroupDescription, ErrorCode> {
-        if !self.leading {
-            return Err(ErrorCode::NotCoordinator);
-        }
-        let found = self.durable.group(group_id).and_then(|group| group.consumer.as_ref());
-        let group = found.ok_or(ErrorCode::GroupIdNotFound)?;
-        let topics = &*self.machinery.topics;
+impl ConsumerGroupDescription {
+    pub(super) fn of(group: &ConsumerGroup, topics: &TopicsView, config: &ConsumerGroupConfig) -> Self {
         let votes = group.assignor_counts().iter().map(|(name, count)| (name, *count));
         let describe = |member_id: &Text, member: &ConsumerMember| ConsumerMemberDescription {
             member_id: member_id.clone(),
             member_epoch: member.current.epoch,
             metadata: member.metadata.clone(),
             assignment: has(member, topics),
-            target: described(
-                topics,
-                group
-                    .targets()
-                    .get(member_id)
-                    .into_iter()
-                    .flatten()
-                    .map(|(id, numbers)| (*id, numbers.clone())),
-            ),
+            target: group
+                .targets()
+                .get(member_id)
+                .map(|target| described(topics, target))
+                .unwrap_or_default(),
         };
-        Ok(ConsumerGroupDescription {
+        Self {
             state: group.state(),
             group_epoch: group.epoch,
             assignment_epoch: group.target_epoch,
-            assignor: most_wanted(votes, &self.config.consumer),
+            assignor: most_wanted(votes, config),
             members: group.members().iter().map(|(id, member)| describe(id, member)).collect(),
-        })
+        }
     }
 }
 
 fn has(member: &ConsumerMember, topics: &TopicsView) -> Vec<DescribedPartitions> {
-    let mut all = crate::consumer_group::Partitions::new();
+    let mut all = Partitions::new();
     for (topic, numbers) in member.current.assigned.iter().chain(&member.current.revoking) {
         all.entry(*topic).or_default().extend(numbers.keys());
     }
-    described(topics, all.into_iter())
+    described(topics, &all)
 }
 
-fn described(
-    topics: &TopicsView,
-    partitions: impl Iterator<Item = (Uuid, BTreeSet<i32>)>,
-) -> Vec<DescribedPartitions> {
-    let one = |(topic_id, numbers): (Uuid, BTreeSet<i32>)| {
-        let topic = topics.by_id(topic_id)?;
-        let partitions = numbers.into_iter().collect();
-        Some(DescribedPartitions { topic_id, topic_name: topic.name.clone(), partitions })
+pub(super) fn described(topics: &TopicsView, partitions: &Partitions) -> Vec<DescribedPartitions> {
+    let one = |(topic_id, numbers): (&Uuid, &BTreeSet<i32>)| {
+        let topic = topics.by_id(*topic_id)?;
+        let partitions = numbers.iter().copied().collect();
+        Some(DescribedPartitions { topic_id: *topic_id, topic_name: topic.name.clone(), partitions })
     };
-    partitions.filter_map(one).collect()
+    partitions.iter().filter_map(one).collect()
 }

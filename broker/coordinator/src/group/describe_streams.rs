@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 
-use super::GroupCoordinator;
-use crate::streams_group::{StreamsGroupState, StreamsMember, TaskOffsets, TaskSet, Topology};
+use super::streams::LiveStreams;
+use crate::consumer_group::TopicsView;
+use crate::streams_group::{StreamsGroup, StreamsGroupState, StreamsMember, TaskOffsets, TaskSet, Topology};
 
 /// A member of a described streams group.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,15 +38,9 @@ pub struct StreamsGroupDescription {
     pub members: Vec<StreamsMemberDescription>,
 }
 
-impl GroupCoordinator {
-    /// A streams group as it is committed; GROUP_ID_NOT_FOUND if there is none, or one of another kind.
-    pub fn describe_streams_group(&self, group_id: &str) -> Result<StreamsGroupDescription, ErrorCode> {
-        if !self.leading {
-            return Err(ErrorCode::NotCoordinator);
-        }
-        let found = self.durable.group(group_id).and_then(|group| group.streams.as_ref());
-        let group = found.ok_or(ErrorCode::GroupIdNotFound)?;
-        let live = self.groups.get(group_id).and_then(|group| group.streams.as_ref());
+impl StreamsGroupDescription {
+    /// The log does not have the progress of tasks: that comes from `live`.
+    pub(super) fn of(group: &StreamsGroup, live: Option<&LiveStreams>, topics: &TopicsView) -> Self {
         let describe = |member_id: &Text, member: &StreamsMember| {
             let (offsets, end_offsets) = live.map(|live| live.offsets_of(member_id)).unwrap_or_default();
             StreamsMemberDescription {
@@ -57,29 +51,28 @@ impl GroupCoordinator {
                 end_offsets,
             }
         };
-        Ok(StreamsGroupDescription {
+        Self {
             state: group.state(),
             group_epoch: group.head.epoch,
             assignment_epoch: group.target_epoch,
-            topology: group.topology().map(|topology| self.with_partitions(topology)),
+            topology: group.topology().map(|topology| with_partitions(topology, topics)),
             members: group.members().iter().map(|(id, member)| describe(id, member)).collect(),
-        })
+        }
     }
+}
 
-    fn with_partitions(&self, topology: &Arc<Topology>) -> Arc<Topology> {
-        let topics = &self.machinery.topics;
-        let count = |name: &Text| topics.by_name(name).map(|topic| topic.partitions);
-        let fits = topology.required_topics().into_iter().all(|name| count(name).is_some());
-        if !fits {
-            return Arc::clone(topology);
-        }
-        let mut described = (**topology).clone();
-        for subtopology in described.subtopologies.values_mut() {
-            let changelogs = subtopology.state_changelog_topics.iter_mut();
-            for (name, topic) in changelogs.chain(&mut subtopology.repartition_source_topics) {
-                topic.partitions = count(name).unwrap_or(topic.partitions);
-            }
-        }
-        Arc::new(described)
+fn with_partitions(topology: &Arc<Topology>, topics: &TopicsView) -> Arc<Topology> {
+    let count = |name: &Text| topics.by_name(name).map(|topic| topic.partitions);
+    let fits = topology.required_topics().into_iter().all(|name| count(name).is_some());
+    if !fits {
+        return Arc::clone(topology);
     }
+    let mut described = (**topology).clone();
+    for subtopology in described.subtopologies.values_mut() {
+        let changelogs = subtopology.state_changelog_topics.iter_mut();
+        for (name, topic) in changelogs.chain(&mut subtopology.repartition_source_topics) {
+            topic.partitions = count(name).unwrap_or(topic.partitions);
+        }
+    }
+    Arc::new(described)
 }

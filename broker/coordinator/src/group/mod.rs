@@ -15,194 +15,125 @@
 //!    more there is. For committed offsets, use [`Effects::offsets_memory`] and [`GroupCoordinator::set_offsets_bytes_left`].
 //! 7. When this node no longer leads, call [`GroupCoordinator::resign`].
 //!
-//! Only committed records change the durable state ([`DurableState`]), so an answer that comes from it is never taken back. The
-//! soft state (the current members, the waiting requests) is what Kafka keeps in memory for a classic group. A failover loses it;
-//! see `member.rs`.
+//! # Two copies of a group's members
+//!
+//! Offsets exist once, in the durable state ([`DurableState`]). Only committed records change it, so an answer that comes from it is
+//! never taken back. A standby has nothing else. The leader also has a live copy of each group's members, which is never behind the log:
+//!
+//! | kind | the live copy has | the durable copy has |
+//! |---|---|---|
+//! | classic | the rebalance in progress, all protocols of each member, the waiting requests | the last generation that was logged |
+//! | consumer, share, streams | all decisions, also those that are not committed yet | the committed decisions |
+//!
+//! Requests of members use the live copy, and a reply about a decision waits until that is committed. The durable copy has two
+//! uses. ConsumerGroupDescribe, ShareGroupDescribe, StreamsGroupDescribe and the epoch check of OffsetFetch answer from it at once.
+//! And a group goes back to it when an append fails.
+//!
+//! Clients would notice if either copy were missing. With only the durable one, each heartbeat that changes something would have to wait
+//! for the commit of the one before it, so a group of 1,000 members would need 1,000 commits in a row to form. With only the live one,
+//! these queries would have to wait for a commit, and fail while there is none. A failed append could only be undone by reading the
+//! log again, which stops all groups of the partition.
+//!
+//! # Files
+//!
+//! | file | contents |
+//! |---|---|
+//! | `command.rs`, `convert*.rs` | commands and replies, and how they map to Kafka's messages |
+//! | `state.rs`, `records.rs` | the durable state and its records |
+//! | `kind.rs` | the live copy of a group, which is of exactly one kind |
+//! | `requests.rs` | takes a request to the code for that kind |
+//! | `classic/`, `consumer.rs`, `share.rs`, `streams.rs` | the four kinds |
+//! | `classic_member.rs`, `migrate.rs` | classic members in a consumer group, and the change between these two kinds |
+//! | `offsets.rs`, `expire.rs` | commits, fetches and deletes offsets; deletes groups |
+//! | `queries.rs`, `describe*.rs` | the questions that change nothing |
+//! | `turn.rs`, `appends.rs`, `timers.rs` | how a group replies, appends and sets timers |
+//! | `config.rs`, `limits.rs` | settings and limits |
 
 mod appends;
+mod classic;
 mod classic_member;
 mod command;
+mod config;
 mod consumer;
-mod consumer_timers;
 mod convert;
 mod convert_consumer;
 mod convert_share;
 mod convert_streams;
 mod describe;
 mod describe_consumer;
+mod describe_share;
 mod describe_streams;
 mod expire;
-mod heartbeat;
-mod join;
-mod leave;
-mod member;
+mod kind;
+mod limits;
 mod migrate;
 mod offsets;
+mod queries;
 mod records;
+mod requests;
 mod share;
 mod state;
 mod streams;
-mod sync;
 #[cfg(test)]
 mod tests;
 mod timers;
+mod turn;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 
-use crate::consumer_group::{ConsumerGroupConfig, GroupOverrides, TopicsView};
-use crate::share_group::ShareGroupConfig;
-use crate::streams_group::StreamsGroupConfig;
+use crate::consumer_group::{GroupOverrides, TopicsView};
 
+pub use classic::GroupState;
 pub use command::{
     Append, Command, CoordinatorRecord, DeleteGroup, Effects, Heartbeat, Join, JoinReply, JoinedMember,
     Leave, LeaveReply, MemberIdentity, Now, OffsetCommit, OffsetDelete, OffsetDeleteReply, OffsetToCommit,
     Protocol, Reply, RequestToken, Sync, SyncReply, Ticket, TopicResult, Transaction,
 };
+pub use config::GroupConfig;
 pub use convert::Client;
 pub use describe::{GroupDescription, GroupFilter, GroupListing, MemberDescription};
 pub use describe_consumer::{ConsumerGroupDescription, ConsumerMemberDescription, DescribedPartitions};
+pub use describe_share::{ShareGroupDescription, ShareMemberDescription};
 pub use describe_streams::{StreamsGroupDescription, StreamsMemberDescription};
-pub use member::GroupState;
+pub use limits::{
+    GROUP_ID_BYTES_MAX, GROUP_MEMBERS_BYTES_MAX, GROUPS_MAX, MEMBER_PROTOCOLS_BYTES_MAX,
+    MEMBER_PROTOCOLS_MAX, MEMBER_TEXTS_BYTES_MAX, MEMBERS_PER_GROUP_MAX, NEW_MEMBER_JOIN_TIMEOUT_MS,
+    PATTERNS_PER_GROUP_MAX, PENDING_MEMBERS_PER_GROUP_MAX, PROTOCOL_TYPE_BYTES_MAX,
+};
 pub use offsets::{FetchedOffset, FetchedTopic};
 pub use records::{Applied, RecordError};
-pub use share::{ShareGroupDescription, ShareMemberDescription};
 pub use state::{CommittedOffset, DurableGroup, DurableState, GroupMetadata, StoredMember, TopicPartition};
 
-use appends::{PendingAppend, Then};
-use expire::Tombstones;
-use member::LiveGroup;
-use timers::{TimerKey, TimerKind, Timers};
+use appends::{PendingAppend, Then, metadata_append_error};
+use kind::{GroupKind, LiveGroup};
+use turn::{Shared, Turn};
 
-/// Groups of one coordinator partition that are kept in memory. One more is refused with POLICY_VIOLATION.
-pub const GROUPS_MAX: usize = 1_000_000;
-/// Members of one group, whatever `group.max.size` says.
-pub const MEMBERS_PER_GROUP_MAX: usize = 100_000;
-/// Member ids of one group that were handed out and not used yet; each lives for one session timeout.
-pub const PENDING_MEMBERS_PER_GROUP_MAX: usize = 10_000;
-/// Bytes of a group's id. A group with a longer one is not made: INVALID_GROUP_ID. Each record about the group repeats its id.
-pub const GROUP_ID_BYTES_MAX: usize = 8_192;
-/// Bytes of a classic group's protocol type, such as `consumer`. A longer one is refused with INVALID_REQUEST. An empty group keeps its
-/// type, so the type must fit into the fixed estimate for a group.
-pub const PROTOCOL_TYPE_BYTES_MAX: usize = 255;
-/// Protocols of one member. One more is refused with INVALID_REQUEST.
-pub const MEMBER_PROTOCOLS_MAX: usize = 100;
-/// Estimated memory for all members of one classic group. One that would need more is refused with GROUP_MAX_SIZE_REACHED: a record about the
-/// group has what all members told.
-pub const GROUP_MEMBERS_BYTES_MAX: usize = 32 << 20;
-/// Bytes of names and metadata of all protocols of one member. One more is refused with INVALID_REQUEST.
-pub const MEMBER_PROTOCOLS_BYTES_MAX: usize = 1 << 20;
-/// Bytes of all texts that a member of a consumer group tells. One more is refused with INVALID_REQUEST.
-pub const MEMBER_TEXTS_BYTES_MAX: usize = 1 << 20;
-/// Patterns of one consumer group; each is matched against every topic. One more is refused with INVALID_REQUEST.
-pub const PATTERNS_PER_GROUP_MAX: usize = 1_000;
-/// How long a new member's JoinGroup may wait: it cannot send heartbeats yet, so nothing else tells that it is gone.
-pub const NEW_MEMBER_JOIN_TIMEOUT_MS: u64 = 5 * 60 * 1000;
-
-/// The settings of classic groups and offsets; Kafka's names and defaults.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GroupConfig {
-    /// `group.min.session.timeout.ms`
-    pub session_timeout_ms_min: i32,
-    /// `group.max.session.timeout.ms`
-    pub session_timeout_ms_max: i32,
-    /// `group.max.size`
-    pub group_size_max: usize,
-    /// `group.initial.rebalance.delay.ms`
-    pub initial_rebalance_delay_ms: u64,
-    /// `offset.metadata.max.bytes`; UTF-16 code units, as Kafka counts.
-    pub offset_metadata_length_max: usize,
-    /// `offsets.retention.minutes`, in milliseconds.
-    pub offsets_retention_ms: i64,
-    /// Of consumer groups (KIP-848).
-    pub consumer: ConsumerGroupConfig,
-    /// Of share groups (KIP-932).
-    pub share: ShareGroupConfig,
-    /// Of streams groups (KIP-1071).
-    pub streams: StreamsGroupConfig,
-}
-
-impl Default for GroupConfig {
-    fn default() -> Self {
-        Self {
-            session_timeout_ms_min: 6_000,
-            session_timeout_ms_max: 1_800_000,
-            group_size_max: usize::MAX,
-            initial_rebalance_delay_ms: 3_000,
-            offset_metadata_length_max: 4_096,
-            offsets_retention_ms: 10_080 * 60 * 1000,
-            consumer: ConsumerGroupConfig::default(),
-            share: ShareGroupConfig::default(),
-            streams: StreamsGroupConfig::default(),
-        }
-    }
-}
+/// Where a record of the group's log stands that is applied before its offset is known. Only offset commits carry one.
+const NO_RECORD_OFFSET: i64 = -1;
 
 /// The coordinator of the groups of one partition of the offsets topic.
 #[derive(Debug)]
 pub struct GroupCoordinator {
-    config: GroupConfig,
     durable: DurableState,
     leading: bool,
+    /// Empty unless it leads.
     groups: BTreeMap<Text, LiveGroup>,
-    /// Bytes that new groups and offsets may need beside what those in the log need now.
-    offsets_bytes_left: usize,
-    machinery: Machinery,
-}
-
-/// What all groups share: timers and appends on their way.
-#[derive(Debug, Default)]
-struct Machinery {
-    timers: Timers,
-    pending: BTreeMap<Ticket, PendingAppend>,
-    tickets: u64,
-    tombstones: Tombstones,
-    /// Estimated memory for the offsets in pending appends, by group. Otherwise a client could send any number before the first counts.
-    committing_bytes: BTreeMap<Text, usize>,
-    /// The topics there are.
-    topics: Arc<TopicsView>,
-    /// Whether they have been told: a group that took none for all would take everything from its members.
-    topics_known: bool,
-    /// What single groups have set of their own.
-    overrides: Arc<BTreeMap<Text, GroupOverrides>>,
-    /// Bytes that members may need beside what they need now. None: no limit.
-    memory_left: Option<usize>,
-}
-
-impl Machinery {
-    fn memory_left(&self) -> usize {
-        self.memory_left.unwrap_or(usize::MAX)
-    }
-}
-
-/// One step's view of everything but the groups.
-struct Turn<'a> {
-    now: Now,
-    config: &'a GroupConfig,
-    machinery: &'a mut Machinery,
-    effects: &'a mut Effects,
-}
-
-impl Turn<'_> {
-    fn reply(&mut self, token: RequestToken, reply: Reply) {
-        self.effects.replies.push((token, reply));
-    }
+    shared: Shared,
 }
 
 impl GroupCoordinator {
     /// An empty one, not leading.
     pub fn new(config: GroupConfig) -> Self {
         Self {
-            config,
             durable: DurableState::default(),
             leading: false,
             groups: BTreeMap::new(),
-            offsets_bytes_left: usize::MAX,
-            machinery: Machinery::default(),
+            shared: Shared::new(config),
         }
     }
 
@@ -213,29 +144,46 @@ impl GroupCoordinator {
 
     /// The settings.
     pub fn config(&self) -> &GroupConfig {
-        &self.config
+        &self.shared.config
     }
 
     /// The settings; new ones count from the next step on.
     pub fn set_config(&mut self, config: GroupConfig) {
-        self.config = config;
+        self.shared.config = config;
+    }
+
+    /// The topics there are.
+    pub fn topics(&self) -> &Arc<TopicsView> {
+        &self.shared.topics
+    }
+
+    /// The topics there are, after every change of the metadata. Groups look at them with their members' next requests;
+    /// before the first call members of consumer groups are told COORDINATOR_LOAD_IN_PROGRESS.
+    pub fn set_topics(&mut self, topics: Arc<TopicsView>) {
+        self.shared.topics = topics;
+        self.shared.topics_known = true;
+    }
+
+    /// What single groups have set of their own.
+    pub fn overrides(&self) -> &Arc<BTreeMap<Text, GroupOverrides>> {
+        &self.shared.overrides
+    }
+
+    /// What single groups have set of their own. Counts from the next request on.
+    pub fn set_overrides(&mut self, overrides: Arc<BTreeMap<Text, GroupOverrides>>) {
+        self.shared.overrides = overrides;
     }
 
     /// How many bytes members may need beside what they need now, from the next step on. Requests that would need more are refused with
     /// COORDINATOR_NOT_AVAILABLE.
     pub fn set_memory_left(&mut self, bytes: usize) {
-        self.machinery.memory_left = Some(bytes);
+        self.shared.memory_left = bytes;
     }
 
     /// How many bytes new offsets and their groups may need beside what [`Effects::offsets_memory`] has told, from the next step on. Offsets that
     /// would need more are refused with POLICY_VIOLATION.
     pub fn set_offsets_bytes_left(&mut self, bytes: usize) {
-        self.offsets_bytes_left = bytes;
-    }
-
-    /// Estimated memory for the members of a group. Their description has about that size at most.
-    pub fn members_bytes(&self, group_id: &str) -> usize {
-        self.groups.get(group_id).map_or(0, LiveGroup::memory_bytes)
+        self.shared.offsets_bytes_left = bytes;
     }
 
     /// One committed record of the log; `producer_id` is given for records of transactional batches.
@@ -267,25 +215,20 @@ impl GroupCoordinator {
     /// session timeout to show up.
     pub fn lead(&mut self, now: Now, effects: &mut Effects) {
         self.leading = true;
-        self.groups.clear();
-        self.machinery.timers.clear();
-        self.machinery.pending.clear();
-        self.machinery.tombstones = Tombstones::default();
-        self.machinery.committing_bytes.clear();
-        for (id, durable) in self.durable.groups() {
-            self.groups.insert(id.clone(), LiveGroup::from_durable(id.clone(), durable));
-        }
-        let machinery = &mut self.machinery;
-        let mut turn = Turn { now, config: &self.config, machinery, effects: &mut *effects };
-        for group in self.groups.values_mut() {
+        self.shared.timers.clear();
+        self.shared.appends.clear();
+        let groups = self.durable.groups();
+        self.groups =
+            groups.map(|(id, durable)| (id.clone(), LiveGroup::new(id.clone(), Some(durable)))).collect();
+        self.with_each_group(now, effects, |group, _, turn| {
             group.last_used_ms = Some(now.wall_ms);
-            turn.reschedule_all_sessions(group);
-            turn.arm_consumer_timers(group);
-            turn.arm_share_sessions(group);
-            if group.members.len() > self.config.group_size_max {
-                turn.rebalance_or_complete_join(group);
+            group.kind.arm_timers(turn);
+            if let GroupKind::Classic(classic) = &mut group.kind
+                && classic.members.len() > turn.config.group_size_max
+            {
+                classic.rebalance_or_complete_join(turn);
             }
-        }
+        });
         for id in self.groups.keys() {
             self.weigh(id, effects);
         }
@@ -295,32 +238,13 @@ impl GroupCoordinator {
     /// be committed; then they come back through `apply`.
     pub fn resign(&mut self, effects: &mut Effects) {
         self.leading = false;
-        self.machinery.tombstones = Tombstones::default();
-        self.machinery.committing_bytes.clear();
-        let error = ErrorCode::NotCoordinator;
-        for (_, pending) in std::mem::take(&mut self.machinery.pending) {
-            let followers = pending.followers.into_iter();
-            effects.replies.extend(followers.map(|(token, reply)| (token, reply.failed(error))));
-            match pending.then {
-                Then::Reply(token, reply) | Then::MetadataReply(token, reply) => {
-                    effects.replies.push((token, reply.failed(error)));
-                }
-                Then::Deleted(Some(token)) => effects.replies.push((token, Reply::DeleteGroup(error))),
-                Then::Nothing | Then::Deleted(None) | Then::Assigned(_) | Then::Replaced(_) => {}
+        self.shared.appends.resign(&mut effects.replies);
+        for group in std::mem::take(&mut self.groups).into_values() {
+            if let GroupKind::Classic(classic) = group.kind {
+                classic.resign(&mut effects.replies);
             }
         }
-        for (_, group) in std::mem::take(&mut self.groups) {
-            for member in group.members.into_values() {
-                if let Some(token) = member.awaiting_join {
-                    let reply = JoinReply::refused(error, member.member_id);
-                    effects.replies.push((token, Reply::Join(reply)));
-                }
-                if let Some(token) = member.awaiting_sync {
-                    effects.replies.push((token, Reply::Sync(SyncReply::refused(error))));
-                }
-            }
-        }
-        self.machinery.timers.clear();
+        self.shared.timers.clear();
     }
 
     /// A request that may change something. Its answer, under its token, is among these effects or later ones.
@@ -329,20 +253,19 @@ impl GroupCoordinator {
             effects.replies.push((token, command.refusal(ErrorCode::NotCoordinator)));
             return;
         }
-        match command {
-            Command::Join(command) => self.join(now, token, command, effects),
-            Command::Sync(command) => self.sync(now, token, command, effects),
-            Command::Heartbeat(command) => self.heartbeat(now, token, &command, effects),
-            Command::Leave(command) => self.leave(now, token, command, effects),
-            Command::ConsumerHeartbeat(command) => self.consumer_heartbeat(now, token, &command, effects),
-            Command::ShareHeartbeat(command) => self.share_heartbeat(now, token, &command, effects),
-            Command::ShareState(command) => self.share_state(now, token, &command, effects),
-            Command::StreamsHeartbeat(command) => self.streams_heartbeat(now, token, &command, effects),
-            Command::OffsetCommit(command) => self.commit_offsets(now, token, command, effects),
-            Command::OffsetDelete(command) => self.delete_offsets(now, token, command, effects),
-            Command::DeleteGroup(DeleteGroup { group_id }) => {
-                self.delete_group(now, token, &group_id, effects);
-            }
+        let id = command.group_id().clone();
+        if let Some(reply) = requests::invalid(&command, &self.shared.config, self.shared.topics_known) {
+            effects.replies.push((token, reply));
+        } else if requests::makes_group(&command)
+            && let Err(error) = self.ensure_group(&id)
+        {
+            effects.replies.push((token, requests::not_made(&command, error)));
+        } else if self.live(&id).is_none() {
+            effects.replies.push((token, requests::not_found(command)));
+        } else {
+            self.with_group(now, effects, &id, |group, durable, turn| {
+                requests::handle(group, durable, turn, token, command);
+            });
         }
         // A delay of zero ends in the step that began it.
         self.tick(now, effects);
@@ -350,45 +273,171 @@ impl GroupCoordinator {
 
     /// When something may be due, on the monotonic clock. Possibly earlier than anything is.
     pub fn next_deadline_ms(&self) -> Option<u64> {
-        self.machinery.timers.next_ms()
+        self.shared.timers.next_ms()
     }
 
     /// Does what has become due: silent members, ends of rebalances.
     pub fn tick(&mut self, now: Now, effects: &mut Effects) {
-        while let Some(key) = self.machinery.timers.pop(now.monotonic_ms) {
-            let id = key.group.clone();
-            self.with_group(now, effects, &id, |turn, group| turn.timer_up(group, key));
+        while let Some(key) = self.shared.timers.pop(now.monotonic_ms) {
+            self.with_group(now, effects, &key.group, |group, _, turn| group.kind.timer_up(turn, &key.kind));
         }
     }
 
-    /// A group that is there, and what remains of it afterwards.
-    fn with_group<R>(
+    /// These topics are deleted: their offsets are forgotten in every group.
+    pub fn topics_deleted(&mut self, now: Now, topics: &[Text], effects: &mut Effects) {
+        let topics: BTreeSet<&Text> = topics.iter().collect();
+        self.with_each_group(now, effects, |_, durable, turn| expire::forget_topics(durable, turn, &topics));
+    }
+
+    /// Forgets offsets of topics that were deleted while nobody was here to hear of it, or whose tombstones the log did not take, also where
+    /// there is another topic of the name by now.
+    pub fn forget_gone(&mut self, now: Now, effects: &mut Effects) {
+        if self.shared.topics_known {
+            self.with_each_group(now, effects, |_, durable, turn| expire::forget_gone(durable, turn));
+        }
+    }
+
+    /// Expires what has not been used for long, and groups of which nothing is left. To be called every
+    /// `offsets.retention.check.interval.ms`.
+    pub fn expire_offsets(&mut self, now: Now, effects: &mut Effects) {
+        self.forget_gone(now, effects);
+        self.with_each_group(now, effects, expire::expire);
+    }
+
+    /// The group that a pending append is about.
+    pub fn group_of(&self, ticket: Ticket) -> Option<&Text> {
+        self.shared.appends.group_of(ticket)
+    }
+
+    /// The records of this append are committed and have been applied.
+    pub fn committed(&mut self, now: Now, ticket: Ticket, effects: &mut Effects) {
+        self.settle(now, ticket, None, effects);
+    }
+
+    /// The append failed with this code. Should its records be committed all the same, they are applied like any others.
+    /// One that is only late has not failed: see [`Self::timed_out`]. REQUEST_TIMED_OUT here says that the records are in
+    /// the log and that nobody will tell more of them: consumer groups, which are ahead of the log, count on them, since
+    /// they can only be lost together with this leadership. After any other code they go back to what the log has. So an append
+    /// that was not made must be told before the next request of its group: what was decided after it counted on it.
+    pub fn failed(&mut self, now: Now, ticket: Ticket, error: ErrorCode, effects: &mut Effects) {
+        self.settle(now, ticket, Some(error), effects);
+    }
+
+    /// The append is in the log but was not committed in time. Each client that waits for it gets one error. The append is still
+    /// pending: [`Self::committed`] or [`Self::failed`] reports its result. If a generation could not be logged in time, it is
+    /// given up, and the members begin another one.
+    pub fn timed_out(&mut self, now: Now, ticket: Ticket, effects: &mut Effects) {
+        if self.shared.appends.is_generation(ticket) {
+            self.settle(now, ticket, Some(ErrorCode::RequestTimedOut), effects);
+        } else {
+            self.shared.appends.time_out(ticket, &mut effects.replies);
+        }
+    }
+
+    fn settle(&mut self, now: Now, ticket: Ticket, error: Option<ErrorCode>, effects: &mut Effects) {
+        let Some(mut pending) = self.shared.appends.remove(ticket) else { return };
+        if let Some(error) = error
+            && !pending.ahead.is_empty()
+        {
+            self.append_ahead_failed(now, &pending, error, effects);
+        }
+        let then = pending.answer(error, &mut effects.replies);
+        if !matches!(then, Then::Nothing) {
+            let error = error.map(metadata_append_error);
+            self.with_group(now, effects, &pending.group, |group, _, turn| match (&mut group.kind, then) {
+                (GroupKind::Classic(group), Then::Assigned(assignment)) => {
+                    classic::sync::assignment_settled(group, turn, assignment, error);
+                }
+                (GroupKind::Classic(group), Then::Replaced(replacement)) => {
+                    classic::join::replacement_settled(group, turn, replacement, error);
+                }
+                // The group has become one of another kind, and has refused the members that waited.
+                _ => {}
+            });
+        }
+        self.append_delayed_tombstones(now, effects);
+        self.drop_if_gone(&pending.group);
+        self.weigh(&pending.group, effects);
+        self.tick(now, effects);
+    }
+
+    /// The group is what the log has and what is still on its way. Records that are in the log, but were not committed
+    /// in time, count as if they were.
+    fn append_ahead_failed(
+        &mut self,
+        now: Now,
+        failed: &PendingAppend,
+        error: ErrorCode,
+        effects: &mut Effects,
+    ) {
+        if error == ErrorCode::RequestTimedOut {
+            for record in &failed.ahead {
+                // It was encoded here.
+                let applied = self.durable.apply(NO_RECORD_OFFSET, None, &record.key, record.value.as_ref());
+                debug_assert!(applied.is_ok());
+            }
+        } else if let Some(group) = self.groups.get_mut(&failed.group) {
+            let ahead = self.shared.appends.still_ahead(&failed.group);
+            let turn = &mut self.shared.turn(now, &failed.group, effects);
+            group.rebuild(turn, self.durable.group(&failed.group), &ahead);
+        }
+    }
+
+    /// Appends the tombstones that there is room for now.
+    fn append_delayed_tombstones(&mut self, now: Now, effects: &mut Effects) {
+        while self.shared.appends.tombstones_bytes() < expire::TOMBSTONES_IN_FLIGHT_BYTES_MAX
+            && let Some((id, partitions)) = self.shared.appends.pop_delayed_tombstones()
+        {
+            if self.groups.contains_key(&id) {
+                expire::forget_offsets(&mut self.shared.turn(now, &id, effects), partitions);
+            }
+        }
+    }
+
+    /// The group as it is now, unless it is deleted.
+    fn live(&self, id: &str) -> Option<&GroupKind> {
+        self.groups.get(id).filter(|group| !group.is_deleted).map(|group| &group.kind)
+    }
+
+    /// Gives a group its turn, if it is there, and tells what remains of it afterwards.
+    fn with_group(
         &mut self,
         now: Now,
         effects: &mut Effects,
         id: &Text,
-        act: impl FnOnce(&mut Turn<'_>, &mut LiveGroup) -> R,
-    ) -> Option<R> {
-        let group = self.groups.get_mut(id).filter(|group| group.state != GroupState::Dead)?;
-        let machinery = &mut self.machinery;
-        let mut turn = Turn { now, config: &self.config, machinery, effects: &mut *effects };
-        let last_used_ms = if group.is_empty() { group.last_used_ms } else { Some(now.wall_ms) };
-        let result = act(&mut turn, group);
-        // The group may be another one now: a consumer group that became a classic one.
-        group.last_used_ms = if group.is_empty() { last_used_ms } else { Some(now.wall_ms) };
+        act: impl FnOnce(&mut LiveGroup, Option<&DurableGroup>, &mut Turn<'_>),
+    ) {
+        let Some(group) = self.groups.get_mut(id).filter(|group| !group.is_deleted) else { return };
+        let was_empty = group.is_empty();
+        let mut turn = self.shared.turn(now, &group.id, effects);
+        act(group, self.durable.group(id), &mut turn);
+        if !was_empty || !group.is_empty() {
+            group.last_used_ms = Some(now.wall_ms);
+        }
         self.drop_if_gone(id);
         self.weigh(id, effects);
-        Some(result)
+    }
+
+    /// Gives every group its turn.
+    fn with_each_group(
+        &mut self,
+        now: Now,
+        effects: &mut Effects,
+        act: impl Fn(&mut LiveGroup, &DurableState, &mut Turn<'_>),
+    ) {
+        for (id, group) in self.groups.iter_mut().filter(|(_, group)| !group.is_deleted) {
+            act(group, &self.durable, &mut self.shared.turn(now, id, effects));
+        }
     }
 
     /// Tells what a group needs now for its members and for its offsets.
     fn weigh(&self, id: &Text, effects: &mut Effects) {
         // Not the id that was given: that may be a part of a large request.
-        let found = self.groups.get_key_value(id).map(|(id, group)| (id.clone(), group.memory_bytes()));
+        let found = self.groups.get_key_value(id).map(|(id, group)| (id.clone(), group.kind.memory_bytes()));
         let is_there = found.is_some() || self.durable.group(id).is_some();
         let (id, members_bytes) = found.unwrap_or_else(|| (records::own(id), 0));
         let group_bytes = if is_there { crate::memory::of_group(&id) } else { 0 };
-        let committing_bytes = self.machinery.committing_bytes.get(&id).copied().unwrap_or(0);
+        let committing_bytes = self.shared.appends.in_flight(&id).offsets_bytes();
         let bytes = group_bytes + self.durable.offsets_bytes(&id) + committing_bytes;
         effects.offsets_memory.push((id.clone(), bytes));
         effects.memory.push((id, members_bytes));
@@ -397,13 +446,10 @@ impl GroupCoordinator {
     /// Makes the group if it is not there.
     fn ensure_group(&mut self, id: &Text) -> Result<(), ErrorCode> {
         if let Some(group) = self.groups.get_mut(id) {
-            if group.state == GroupState::Dead {
+            if group.is_deleted {
                 // The group is deleted, but the log does not have that yet: later requests belong to a new group. Pending appends
                 // of the old one still count.
-                let mut new = LiveGroup::new(group.id.clone());
-                new.in_flight = std::mem::take(&mut group.in_flight);
-                new.appends_in_flight = group.appends_in_flight;
-                *group = new;
+                *group = LiveGroup::new(group.id.clone(), None);
             }
             return Ok(());
         }
@@ -412,12 +458,12 @@ impl GroupCoordinator {
         }
         // A group stays when its members have left, so it needs room beside the committed offsets, even if it has none.
         let has_room =
-            self.durable.group(id).is_some() || crate::memory::of_group(id) <= self.offsets_bytes_left;
+            self.durable.group(id).is_some() || crate::memory::of_group(id) <= self.shared.offsets_bytes_left;
         if self.groups.len() >= GROUPS_MAX || !has_room {
             return Err(ErrorCode::PolicyViolation);
         }
         let id = records::own(id);
-        self.groups.insert(id.clone(), LiveGroup::new(id));
+        self.groups.insert(id.clone(), LiveGroup::new(id, None));
         Ok(())
     }
 
@@ -425,59 +471,14 @@ impl GroupCoordinator {
     /// take all of a deletion, the group is what the log has left of it.
     fn drop_if_gone(&mut self, id: &Text) {
         let Some(group) = self.groups.get_mut(id) else { return };
-        let durable = self.durable.group(id);
-        if group.state == GroupState::Dead && group.appends_in_flight == 0 {
-            match durable {
-                Some(durable) => *group = LiveGroup::from_durable(group.id.clone(), durable),
-                None => drop(self.groups.remove(id)),
-            }
-        } else if group.is_bare() && durable.is_none() {
-            self.groups.remove(id);
-        }
-    }
-}
-
-impl Turn<'_> {
-    /// A timer's entry came up; whether it is due, its deadline knows.
-    fn timer_up(&mut self, group: &mut LiveGroup, key: TimerKey) {
-        if group.timers().is_some() {
-            self.consumer_timer_up(group, key);
+        if !self.shared.appends.in_flight(id).is_empty() {
             return;
         }
-        if group.share.is_some() {
-            self.share_timer_up(group, key);
-            return;
-        }
-        let now_ms = self.now.monotonic_ms;
-        let timers = &mut self.machinery.timers;
-        match key.kind.clone() {
-            TimerKind::Session(member_id) => {
-                if let Some(member) = group.members.get_mut(&member_id) {
-                    if timers.is_due(&mut member.session, key, now_ms) {
-                        self.session_expired(group, &member_id);
-                    }
-                } else if let Some(deadline) = group.pending_members.get_mut(&member_id)
-                    && timers.is_due(deadline, key, now_ms)
-                {
-                    group.pending_members.remove(&member_id);
-                    self.maybe_complete_join(group);
-                }
-            }
-            TimerKind::Join => {
-                if timers.is_due(&mut group.join_timer, key, now_ms) {
-                    self.join_timer_expired(group);
-                }
-            }
-            TimerKind::Sync => {
-                if timers.is_due(&mut group.sync_timer, key, now_ms) {
-                    self.sync_timer_expired(group);
-                }
-            }
-            // Of consumer groups; this one was one.
-            TimerKind::Revocation(_)
-            | TimerKind::Rejoin(_)
-            | TimerKind::Resync(_)
-            | TimerKind::InitialRebalance => {}
+        let is_bare = group.kind.as_classic().is_some_and(classic::ClassicGroup::is_bare);
+        match self.durable.group(id) {
+            Some(durable) if group.is_deleted => *group = LiveGroup::new(group.id.clone(), Some(durable)),
+            None if group.is_deleted || is_bare => drop(self.groups.remove(id)),
+            _ => {}
         }
     }
 }

@@ -1,21 +1,24 @@
 //! Committed offsets: OffsetCommit, TxnOffsetCommit (KIP-98, KIP-447), OffsetFetch, OffsetDelete (KIP-496).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 
+use super::appends::{OffsetRecords, Then};
+use super::classic::GroupState;
 use super::command::{
-    Effects, Now, OffsetCommit, OffsetDelete, OffsetDeleteReply, OffsetToCommit, Reply, RequestToken,
-    TopicResult,
+    OffsetCommit, OffsetDelete, OffsetDeleteReply, OffsetToCommit, Reply, RequestToken, TopicResult,
 };
+use super::consumer::check_epoch;
 use super::expire::is_of_deleted_topic;
-use super::member::{CONSUMER_PROTOCOL_TYPE, LiveGroup};
+use super::kind::GroupKind;
 use super::records::{self, own};
-use super::state::{CommittedOffset, TopicPartition};
-use super::{GroupCoordinator, GroupState, Machinery, Then, Turn};
-use crate::consumer_group::TopicsView;
+use super::state::{CommittedOffset, DurableGroup, TopicPartition};
+use super::turn::{Shared, Turn};
+use crate::consumer_group::ConsumerGroup;
 use crate::memory;
+use crate::streams_group::StreamsGroup;
 
 /// Bytes of a committed offset's record beside its texts.
 const OFFSET_RECORD_BYTES: usize = 64;
@@ -50,285 +53,119 @@ pub struct FetchedTopic {
     pub partitions: Vec<FetchedOffset>,
 }
 
-impl GroupCoordinator {
-    pub(super) fn commit_offsets(
-        &mut self,
-        now: Now,
-        token: RequestToken,
-        mut command: OffsetCommit,
-        effects: &mut Effects,
-    ) {
-        if let Err(error) = self.group_to_commit_to(&command) {
-            effects.replies.push((token, Reply::OffsetCommit(command.results(error))));
-            return;
-        }
-        self.refuse_without_memory(&mut command);
-        self.with_group(now, effects, &command.group_id, |turn, group| {
-            if let Err(error) = turn.commit_offsets(group, token, &command) {
-                turn.reply(token, Reply::OffsetCommit(command.results(error)));
-            }
-        });
+/// OffsetCommit and TxnOffsetCommit.
+pub(super) fn commit(
+    kind: &mut GroupKind,
+    durable: Option<&DurableGroup>,
+    turn: &mut Turn<'_>,
+    token: RequestToken,
+    command: &mut OffsetCommit,
+) -> Result<(), ErrorCode> {
+    refuse_without_memory(command, durable, turn.offsets_bytes_left);
+    match kind {
+        GroupKind::Classic(classic) => classic.may_commit(command),
+        GroupKind::Consumer(consumer) => consumer.may_commit(command, turn.topics),
+        GroupKind::Share(_) => Err(ErrorCode::GroupIdNotFound),
+        GroupKind::Streams(streams) => streams.may_commit(command),
+    }?;
+    if commit_bytes(&turn.group_id, command) > COMMIT_BYTES_MAX {
+        return Err(ErrorCode::InvalidCommitOffsetSize);
     }
-
-    /// Marks the offsets that there is no memory left for. Partitions that have a committed offset can always commit the next one.
-    fn refuse_without_memory(&self, command: &mut OffsetCommit) {
-        let needed = |topic: &Text, offset: &OffsetToCommit| {
-            memory::of_offset(&command.group_id, topic, offset.metadata.as_deref().unwrap_or_default())
-        };
-        let group = self.durable.group(&command.group_id);
-        let for_group = if group.is_some() { 0 } else { memory::of_group(&command.group_id) };
-        let of_topic = |(topic, offsets): &(Text, Vec<OffsetToCommit>)| {
-            let valid = offsets.iter().filter(|offset| offset.error == ErrorCode::None);
-            valid.map(|offset| needed(topic, offset)).sum::<usize>()
-        };
-        if for_group + command.topics.iter().map(of_topic).sum::<usize>() <= self.offsets_bytes_left {
-            return;
-        }
-        let producer_id = command.transaction.map(|transaction| transaction.producer_id);
-        // What a partition has already. An offset of a transaction is stored beside the committed one, but only one at a time counts as
-        // known: otherwise many producers could each store one.
-        let known = |key: &TopicPartition| {
-            let group = group?;
-            let committed = group.offsets.get(key)?.memory_bytes(&command.group_id, key);
-            let others = group.pending.get(key).into_iter().flatten().any(|id| Some(*id) != producer_id);
-            (producer_id.is_none() || !others).then_some(committed)
-        };
-        let mut left = self.offsets_bytes_left.saturating_sub(for_group);
-        for (topic, offsets) in &mut command.topics {
-            for offset in offsets.iter_mut().filter(|offset| offset.error == ErrorCode::None) {
-                let key = TopicPartition { topic: topic.clone(), partition: offset.partition };
-                let more = needed(topic, offset).saturating_sub(known(&key).unwrap_or(0));
-                if more > left {
-                    offset.error = ErrorCode::PolicyViolation;
-                } else {
-                    left -= more;
-                }
-            }
-        }
+    if let GroupKind::Classic(classic) = kind
+        && matches!(classic.state, GroupState::Stable | GroupState::PreparingRebalance)
+    {
+        classic.reschedule_session(turn, &command.member_id);
     }
-
-    /// A group that is not there is made for those who are nobody's member, that is its simple use as a store.
-    fn group_to_commit_to(&mut self, command: &OffsetCommit) -> Result<(), ErrorCode> {
-        // Plain commits are taken for the empty group id, as they always were.
-        if command.group_id.is_empty() && command.transaction.is_some() {
-            return Err(ErrorCode::InvalidGroupId);
+    let mut results = Vec::with_capacity(command.topics.len());
+    let (mut records, mut partitions) = (Vec::new(), Vec::new());
+    for (topic, offsets) in &command.topics {
+        let owned_topic = own(topic);
+        let mut codes = Vec::with_capacity(offsets.len());
+        for offset in offsets {
+            let error = offset_error(turn, offset);
+            codes.push((offset.partition, error));
+            if error == ErrorCode::None {
+                let key = TopicPartition { topic: owned_topic.clone(), partition: offset.partition };
+                let committed = to_commit(command, offset, turn.now.wall_ms);
+                let record = records::offset(&turn.group_id, &key, &committed);
+                records.push(record.map_err(|_| ErrorCode::InvalidCommitOffsetSize)?);
+                partitions.push(key);
+            }
         }
-        let there = self.groups.get(&command.group_id).is_some_and(|group| group.state != GroupState::Dead);
-        if there {
-            return Ok(());
-        }
-        if command.generation_id >= 0 {
-            // Clients that may be of either protocol know the one code for both.
-            let both = command.takes_member_epoch;
-            return Err(if both { ErrorCode::GroupIdNotFound } else { ErrorCode::IllegalGeneration });
-        }
-        self.ensure_group(&command.group_id)
+        results.push(TopicResult { topic: topic.clone(), partitions: codes });
     }
-
-    /// Returns the offsets of a group: of the given partitions, or all that are committed. With `require_stable`, a partition with
-    /// an open transaction is reported as unstable instead of with its earlier offset (KIP-447). This applies from the moment when
-    /// the offset of the transaction is in the log, because its earlier owner was a member at that time.
-    pub fn fetch_offsets(
-        &self,
-        group_id: &Text,
-        topics: Option<&[(Text, Vec<i32>)]>,
-        require_stable: bool,
-    ) -> Result<Vec<FetchedTopic>, ErrorCode> {
-        if !self.leading {
-            return Err(ErrorCode::NotCoordinator);
-        }
-        let durable = self.durable.group(group_id);
-        let in_flight = self.groups.get(group_id).map(|group| &group.in_flight);
-        let is_pending = |key: &TopicPartition| {
-            durable.is_some_and(|group| group.pending.contains_key(key))
-                || in_flight
-                    .and_then(|in_flight| in_flight.get(key))
-                    .is_some_and(|ways| ways.transactional > 0)
-        };
-        let Machinery { topics: known, topics_known, .. } = &self.machinery;
-        let forgotten = self.machinery.tombstones.waiting.get(group_id);
-        let counts = |key: &TopicPartition, committed: &CommittedOffset| {
-            (!topics_known || !is_of_deleted_topic(known, key, committed))
-                && forgotten.is_none_or(|forgotten| !forgotten.contains(key))
-        };
-        let one = |topic: &Text, partition: i32| {
-            let key = TopicPartition { topic: topic.clone(), partition };
-            let unstable = require_stable && is_pending(&key);
-            let committed = durable.and_then(|group| group.offsets.get(&key));
-            let committed = committed.filter(|committed| !unstable && counts(&key, committed));
-            FetchedOffset {
-                partition,
-                offset: committed.map_or(NO_OFFSET, |committed| committed.offset),
-                leader_epoch: committed.map_or(NO_LEADER_EPOCH, |committed| committed.leader_epoch),
-                metadata: committed.map(|committed| committed.metadata.clone()).unwrap_or_default(),
-                error: if unstable { ErrorCode::UnstableOffsetCommit } else { ErrorCode::None },
-            }
-        };
-        if let Some(topics) = topics {
-            let fetched = |(topic, partitions): &(Text, Vec<i32>)| FetchedTopic {
-                topic: topic.clone(),
-                partitions: partitions.iter().map(|partition| one(topic, *partition)).collect(),
-            };
-            return Ok(topics.iter().map(fetched).collect());
-        }
-        let mut all: Vec<FetchedTopic> = Vec::new();
-        let offsets = durable.into_iter().flat_map(|group| &group.offsets);
-        for (key, _) in offsets.filter(|(key, committed)| counts(key, committed)) {
-            let fetched = one(&key.topic, key.partition);
-            match all.last_mut() {
-                Some(last) if last.topic == key.topic => last.partitions.push(fetched),
-                _ => all.push(FetchedTopic { topic: key.topic.clone(), partitions: vec![fetched] }),
-            }
-        }
-        Ok(all)
+    let reply = Reply::OffsetCommit(results);
+    if records.is_empty() {
+        turn.reply(token, reply);
+    } else {
+        let offsets =
+            OffsetRecords { records, partitions, transaction: command.transaction, tombstones_bytes: 0 };
+        turn.append_offsets(offsets, Then::Reply(token, reply));
     }
+    Ok(())
+}
 
-    pub(super) fn delete_offsets(
-        &mut self,
-        now: Now,
-        token: RequestToken,
-        command: OffsetDelete,
-        effects: &mut Effects,
-    ) {
-        let refuse = |error| Reply::OffsetDelete(OffsetDeleteReply { error, topics: Vec::new() });
-        // Only those that the request names: the group can have far more.
-        let mut durable = BTreeSet::new();
-        if let Some(group) = self.durable.group(&command.group_id) {
-            for TopicResult { topic, partitions } in &command.topics {
-                let valid = partitions.iter().filter(|(_, error)| *error == ErrorCode::None);
-                let keys = valid
-                    .map(|(partition, _)| TopicPartition { topic: topic.clone(), partition: *partition });
-                durable.extend(
-                    keys.filter(|key| group.offsets.contains_key(key) || group.pending.contains_key(key)),
-                );
+/// Marks the offsets that there is no memory left for. Partitions that have a committed offset can always commit the next one.
+fn refuse_without_memory(command: &mut OffsetCommit, group: Option<&DurableGroup>, left_bytes: usize) {
+    let needed = |topic: &Text, offset: &OffsetToCommit| {
+        memory::of_offset(&command.group_id, topic, offset.metadata.as_deref().unwrap_or_default())
+    };
+    let for_group = if group.is_some() { 0 } else { memory::of_group(&command.group_id) };
+    let of_topic = |(topic, offsets): &(Text, Vec<OffsetToCommit>)| {
+        let valid = offsets.iter().filter(|offset| offset.error == ErrorCode::None);
+        valid.map(|offset| needed(topic, offset)).sum::<usize>()
+    };
+    if for_group + command.topics.iter().map(of_topic).sum::<usize>() <= left_bytes {
+        return;
+    }
+    let producer_id = command.transaction.map(|transaction| transaction.producer_id);
+    // What a partition has already. An offset of a transaction is stored beside the committed one, but only one at a time counts as
+    // known: otherwise many producers could each store one.
+    let known = |key: &TopicPartition| {
+        let group = group?;
+        let committed = group.offsets.get(key)?.memory_bytes(&command.group_id, key);
+        let others = group.pending.get(key).into_iter().flatten().any(|id| Some(*id) != producer_id);
+        (producer_id.is_none() || !others).then_some(committed)
+    };
+    let mut left = left_bytes.saturating_sub(for_group);
+    for (topic, offsets) in &mut command.topics {
+        for offset in offsets.iter_mut().filter(|offset| offset.error == ErrorCode::None) {
+            let key = TopicPartition { topic: topic.clone(), partition: offset.partition };
+            let more = needed(topic, offset).saturating_sub(known(&key).unwrap_or(0));
+            if more > left {
+                offset.error = ErrorCode::PolicyViolation;
+            } else {
+                left -= more;
             }
-        }
-        let found = self.with_group(now, effects, &command.group_id, |turn, group| {
-            if let Err(error) = turn.delete_offsets(group, token, &command, &durable) {
-                turn.reply(token, refuse(error));
-            }
-        });
-        if found.is_none() {
-            effects.replies.push((token, refuse(ErrorCode::GroupIdNotFound)));
         }
     }
 }
 
-impl Turn<'_> {
-    fn commit_offsets(
-        &mut self,
-        group: &mut LiveGroup,
-        token: RequestToken,
-        command: &OffsetCommit,
-    ) -> Result<(), ErrorCode> {
-        may_commit(group, command, &self.machinery.topics)?;
-        if commit_bytes(&group.id, command) > COMMIT_BYTES_MAX {
-            return Err(ErrorCode::InvalidCommitOffsetSize);
-        }
-        if matches!(group.state, GroupState::Stable | GroupState::PreparingRebalance) {
-            self.reschedule_session(group, &command.member_id);
-        }
-        let mut results = Vec::with_capacity(command.topics.len());
-        let (mut records, mut partitions) = (Vec::new(), Vec::new());
-        for (topic, offsets) in &command.topics {
-            let owned_topic = own(topic);
-            let mut codes = Vec::with_capacity(offsets.len());
-            for offset in offsets {
-                let error = self.offset_error(offset);
-                codes.push((offset.partition, error));
-                if error == ErrorCode::None {
-                    let key = TopicPartition { topic: owned_topic.clone(), partition: offset.partition };
-                    let committed = self.to_commit(command, offset);
-                    let record = records::offset(&group.id, &key, &committed);
-                    records.push(record.map_err(|_| ErrorCode::InvalidCommitOffsetSize)?);
-                    partitions.push(key);
-                }
-            }
-            results.push(TopicResult { topic: topic.clone(), partitions: codes });
-        }
-        let reply = Reply::OffsetCommit(results);
-        if records.is_empty() {
-            self.reply(token, reply);
-        } else {
-            self.append(group, records, partitions, command.transaction, Then::Reply(token, reply));
-        }
-        Ok(())
+/// What is wrong with one offset alone.
+fn offset_error(turn: &Turn<'_>, offset: &OffsetToCommit) -> ErrorCode {
+    if offset.error != ErrorCode::None {
+        return offset.error;
     }
-
-    /// What is wrong with one offset alone.
-    fn offset_error(&self, offset: &OffsetToCommit) -> ErrorCode {
-        if offset.error != ErrorCode::None {
-            return offset.error;
-        }
-        let length = offset.metadata.as_ref().map_or(0, |metadata| metadata.encode_utf16().count());
-        if length > self.config.offset_metadata_length_max {
-            return ErrorCode::OffsetMetadataTooLarge;
-        }
-        // Deleted since the request was checked, or not known here yet: the client tries again.
-        let Machinery { topics, topics_known, .. } = &*self.machinery;
-        if *topics_known && !offset.topic_id.is_nil() && topics.by_id(offset.topic_id).is_none() {
-            return ErrorCode::UnknownTopicOrPartition;
-        }
-        ErrorCode::None
+    let length = offset.metadata.as_ref().map_or(0, |metadata| metadata.encode_utf16().count());
+    if length > turn.config.offset_metadata_length_max {
+        return ErrorCode::OffsetMetadataTooLarge;
     }
-
-    fn to_commit(&self, command: &OffsetCommit, offset: &OffsetToCommit) -> CommittedOffset {
-        CommittedOffset {
-            offset: offset.offset,
-            leader_epoch: offset.leader_epoch,
-            metadata: offset.metadata.clone().unwrap_or_default(),
-            topic_id: offset.topic_id,
-            commit_timestamp_ms: self.now.wall_ms,
-            expire_timestamp_ms: command.retention_ms.map(|kept_ms| self.now.wall_ms.saturating_add(kept_ms)),
-            record_offset: 0,
-        }
+    // Deleted since the request was checked, or not known here yet: the client tries again.
+    if turn.topics_known && !offset.topic_id.is_nil() && turn.topics.by_id(offset.topic_id).is_none() {
+        return ErrorCode::UnknownTopicOrPartition;
     }
+    ErrorCode::None
+}
 
-    fn delete_offsets(
-        &mut self,
-        group: &mut LiveGroup,
-        token: RequestToken,
-        command: &OffsetDelete,
-        durable: &BTreeSet<TopicPartition>,
-    ) -> Result<(), ErrorCode> {
-        if group.share.is_some() {
-            return Err(ErrorCode::GroupIdNotFound);
-        }
-        let consumers = group.protocol_type.as_deref() == Some(CONSUMER_PROTOCOL_TYPE);
-        if group.state != GroupState::Empty && !consumers {
-            return Err(ErrorCode::NonEmptyGroup);
-        }
-        let mut results = Vec::with_capacity(command.topics.len());
-        let (mut records, mut partitions) = (Vec::new(), Vec::new());
-        let (mut seen, mut subscriptions) = (BTreeSet::new(), std::collections::BTreeMap::new());
-        for TopicResult { topic, partitions: asked } in &command.topics {
-            // The answer can take a look at each pattern of the group, and a request can name a topic a million times.
-            let subscribed = asked.iter().any(|(_, error)| *error == ErrorCode::None)
-                && *subscriptions.entry(topic).or_insert_with(|| group.is_subscribed(topic));
-            let mut codes = Vec::with_capacity(asked.len());
-            for (partition, error) in asked {
-                let error = match error {
-                    ErrorCode::None if subscribed => ErrorCode::GroupSubscribedToTopic,
-                    other => *other,
-                };
-                codes.push((*partition, error));
-                let key = TopicPartition { topic: topic.clone(), partition: *partition };
-                let is_there = || durable.contains(&key) || group.in_flight.contains_key(&key);
-                if error == ErrorCode::None && is_there() && seen.insert((topic, *partition)) {
-                    let record = records::offset_tombstone(&group.id, &key);
-                    records.push(record.map_err(|_| ErrorCode::UnknownServerError)?);
-                    partitions.push(TopicPartition { topic: own(topic), partition: *partition });
-                }
-            }
-            results.push(TopicResult { topic: topic.clone(), partitions: codes });
-        }
-        let reply = Reply::OffsetDelete(OffsetDeleteReply { error: ErrorCode::None, topics: results });
-        if records.is_empty() {
-            self.reply(token, reply);
-        } else {
-            self.append(group, records, partitions, None, Then::Reply(token, reply));
-        }
-        Ok(())
+fn to_commit(command: &OffsetCommit, offset: &OffsetToCommit, wall_ms: i64) -> CommittedOffset {
+    CommittedOffset {
+        offset: offset.offset,
+        leader_epoch: offset.leader_epoch,
+        metadata: offset.metadata.clone().unwrap_or_default(),
+        topic_id: offset.topic_id,
+        commit_timestamp_ms: wall_ms,
+        expire_timestamp_ms: command.retention_ms.map(|kept_ms| wall_ms.saturating_add(kept_ms)),
+        record_offset: 0,
     }
 }
 
@@ -346,34 +183,136 @@ fn commit_bytes(group_id: &Text, command: &OffsetCommit) -> usize {
     valid.map(one).sum()
 }
 
-/// Who may commit: members of this generation; and those who are nobody's member while the group has none.
-fn may_commit(group: &LiveGroup, command: &OffsetCommit, topics: &TopicsView) -> Result<(), ErrorCode> {
-    if group.share.is_some() {
-        return Err(ErrorCode::GroupIdNotFound);
-    }
-    if let Some(consumer) = &group.consumer {
-        return consumer.may_commit(command, topics);
-    }
-    if let Some(streams) = &group.streams {
-        return streams.may_commit(command);
-    }
-    let transactional = command.transaction.is_some();
-    if command.generation_id < 0 && group.state == GroupState::Empty {
-        return Ok(());
-    }
-    let instance = command.group_instance_id.as_ref();
-    if command.generation_id >= 0 || !command.member_id.is_empty() || instance.is_some() {
-        group.validate_member(&command.member_id, instance)?;
-        if command.generation_id != group.generation {
-            return Err(ErrorCode::IllegalGeneration);
+/// OffsetDelete.
+pub(super) fn delete(
+    kind: &GroupKind,
+    durable: Option<&DurableGroup>,
+    turn: &mut Turn<'_>,
+    token: RequestToken,
+    command: &OffsetDelete,
+) -> Result<(), ErrorCode> {
+    match kind {
+        GroupKind::Share(_) => return Err(ErrorCode::GroupIdNotFound),
+        GroupKind::Classic(classic) if classic.state != GroupState::Empty && !classic.is_of_consumers() => {
+            return Err(ErrorCode::NonEmptyGroup);
         }
-    } else if !transactional && group.state != GroupState::Empty {
-        // Transactions may: older versions of TxnOffsetCommit do not name the member.
-        return Err(ErrorCode::UnknownMemberId);
+        GroupKind::Classic(_) | GroupKind::Consumer(_) | GroupKind::Streams(_) => {}
     }
-    // The member knows the generation, but not yet what it is assigned in it.
-    if !transactional && group.state == GroupState::CompletingRebalance {
-        return Err(ErrorCode::RebalanceInProgress);
+    let mut results = Vec::with_capacity(command.topics.len());
+    let (mut records, mut partitions) = (Vec::new(), Vec::new());
+    let (mut seen, mut subscriptions) = (BTreeSet::new(), BTreeMap::new());
+    for TopicResult { topic, partitions: asked } in &command.topics {
+        // The answer can take a look at each pattern of the group, and a request can name a topic a million times.
+        let subscribed = asked.iter().any(|(_, error)| *error == ErrorCode::None)
+            && *subscriptions.entry(topic).or_insert_with(|| kind.is_subscribed(topic));
+        let mut codes = Vec::with_capacity(asked.len());
+        for (partition, error) in asked {
+            let error = match error {
+                ErrorCode::None if subscribed => ErrorCode::GroupSubscribedToTopic,
+                other => *other,
+            };
+            codes.push((*partition, error));
+            let key = TopicPartition { topic: topic.clone(), partition: *partition };
+            let is_there = || {
+                durable
+                    .is_some_and(|group| group.offsets.contains_key(&key) || group.pending.contains_key(&key))
+                    || turn.in_flight().has(&key)
+            };
+            if error == ErrorCode::None && is_there() && seen.insert((topic, *partition)) {
+                let record = records::offset_tombstone(&turn.group_id, &key);
+                records.push(record.map_err(|_| ErrorCode::UnknownServerError)?);
+                partitions.push(TopicPartition { topic: own(topic), partition: *partition });
+            }
+        }
+        results.push(TopicResult { topic: topic.clone(), partitions: codes });
+    }
+    let reply = Reply::OffsetDelete(OffsetDeleteReply { error: ErrorCode::None, topics: results });
+    if records.is_empty() {
+        turn.reply(token, reply);
+    } else {
+        turn.append_offsets(
+            OffsetRecords { records, partitions, ..OffsetRecords::default() },
+            Then::Reply(token, reply),
+        );
     }
     Ok(())
+}
+
+/// See [`super::GroupCoordinator::fetch_offsets`].
+pub(super) fn fetch(
+    group_id: &str,
+    durable: Option<&DurableGroup>,
+    shared: &Shared,
+    topics: Option<&[(Text, Vec<i32>)]>,
+    require_stable: bool,
+) -> Vec<FetchedTopic> {
+    let in_flight = shared.appends.in_flight(group_id);
+    let is_pending = |key: &TopicPartition| {
+        durable.is_some_and(|group| group.pending.contains_key(key)) || in_flight.has_transactional(key)
+    };
+    let forgotten = shared.appends.delayed_tombstones(group_id);
+    let counts = |key: &TopicPartition, committed: &CommittedOffset| {
+        (!shared.topics_known || !is_of_deleted_topic(&shared.topics, key, committed))
+            && forgotten.is_none_or(|forgotten| !forgotten.contains(key))
+    };
+    let one = |topic: &Text, partition: i32| {
+        let key = TopicPartition { topic: topic.clone(), partition };
+        let unstable = require_stable && is_pending(&key);
+        let committed = durable.and_then(|group| group.offsets.get(&key));
+        let committed = committed.filter(|committed| !unstable && counts(&key, committed));
+        FetchedOffset {
+            partition,
+            offset: committed.map_or(NO_OFFSET, |committed| committed.offset),
+            leader_epoch: committed.map_or(NO_LEADER_EPOCH, |committed| committed.leader_epoch),
+            metadata: committed.map(|committed| committed.metadata.clone()).unwrap_or_default(),
+            error: if unstable { ErrorCode::UnstableOffsetCommit } else { ErrorCode::None },
+        }
+    };
+    if let Some(topics) = topics {
+        let fetched = |(topic, partitions): &(Text, Vec<i32>)| FetchedTopic {
+            topic: topic.clone(),
+            partitions: partitions.iter().map(|partition| one(topic, *partition)).collect(),
+        };
+        return topics.iter().map(fetched).collect();
+    }
+    let mut all: Vec<FetchedTopic> = Vec::new();
+    let offsets = durable.into_iter().flat_map(|group| &group.offsets);
+    for (key, _) in offsets.filter(|(key, committed)| counts(key, committed)) {
+        let fetched = one(&key.topic, key.partition);
+        match all.last_mut() {
+            Some(last) if last.topic == key.topic => last.partitions.push(fetched),
+            _ => all.push(FetchedTopic { topic: key.topic.clone(), partitions: vec![fetched] }),
+        }
+    }
+    all
+}
+
+/// See [`super::GroupCoordinator::may_fetch_offsets`].
+pub(super) fn may_fetch(
+    group: &DurableGroup,
+    member_id: Option<&Text>,
+    member_epoch: i32,
+) -> Result<(), ErrorCode> {
+    if group.consumer.is_none() && group.streams.is_none() {
+        return Ok(());
+    }
+    let Some(member_id) = fetching_member(member_id, member_epoch)? else { return Ok(()) };
+    let of_consumers = |consumer: &ConsumerGroup| {
+        let member = consumer.members().get(member_id).ok_or(ErrorCode::UnknownMemberId)?;
+        check_epoch(member, member_epoch)
+    };
+    let of_streams = |streams: &StreamsGroup| {
+        let member = streams.members().get(member_id).ok_or(ErrorCode::UnknownMemberId)?;
+        if member_epoch == member.current.epoch { Ok(()) } else { Err(ErrorCode::StaleMemberEpoch) }
+    };
+    group.consumer.as_deref().map_or(Ok(()), of_consumers)?;
+    group.streams.as_deref().map_or(Ok(()), of_streams)
+}
+
+/// The member that fetches offsets; `None` if the client does not say that it is a member.
+fn fetching_member(member_id: Option<&Text>, epoch: i32) -> Result<Option<&Text>, ErrorCode> {
+    match member_id.filter(|member_id| !member_id.is_empty() || epoch >= 0) {
+        None if epoch >= 0 => Err(ErrorCode::UnknownMemberId),
+        named => Ok(named),
+    }
 }

@@ -89,7 +89,8 @@ pub struct GroupMetadata {
     pub members: Vec<StoredMember>,
 }
 
-/// A group as the log has it.
+/// A group as the log has it. Each kind has records with keys of its own, and this keeps them apart as the log does. Usually there is one
+/// kind. But if a deletion fails after a group of another kind has taken the id, the log has both.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DurableGroup {
     /// None: only offsets, or a group of another kind.

@@ -12,13 +12,14 @@ use ottla_wire::encode::EncodeError;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 
-use super::command::{CoordinatorRecord, Effects, Now, OffsetCommit, Reply, RequestToken, Ticket};
-use super::consumer::{commits_as_nobody, group_not_found, not_encoded};
-use super::member::{LiveGroup, milliseconds};
+use super::appends::Answer;
+use super::classic::ClassicGroup;
+use super::command::{CoordinatorRecord, OffsetCommit, Reply, RequestToken};
+use super::consumer::{commits_as_nobody, not_encoded};
 use super::migrate::classic_tombstone;
-use super::timers::{Deadline, TimerKind};
-use super::{GroupCoordinator, GroupState, Turn};
-use crate::consumer_group::{JOIN_EPOCH, Refusal};
+use super::timers::TimerKind;
+use super::turn::{GroupTimers, Turn};
+use crate::consumer_group::{JOIN_EPOCH, MemberState, Refusal};
 use crate::memory::{self, Reserved};
 use crate::streams_group::configure::Configured;
 use crate::streams_group::endpoints::endpoints;
@@ -34,8 +35,7 @@ use crate::streams_group::{
 pub(crate) struct LiveStreams {
     /// With everything that was decided.
     pub(crate) group: StreamsGroup,
-    /// By what they are for; none is kept that is not armed.
-    pub(super) timers: BTreeMap<TimerKind, Deadline>,
+    pub(super) timers: GroupTimers,
     /// The topics that the group epoch goes by.
     looked_at: Option<i64>,
     /// The topology beside them.
@@ -51,8 +51,6 @@ pub(crate) struct LiveStreams {
     /// How many offsets both have.
     offsets_count: usize,
     reserved: Reserved,
-    /// The last append about it.
-    pub(super) last_append: Option<Ticket>,
 }
 
 impl LiveStreams {
@@ -60,7 +58,7 @@ impl LiveStreams {
         Self {
             reserved: group.targeted(),
             group,
-            timers: BTreeMap::new(),
+            timers: GroupTimers::default(),
             looked_at: None,
             configured: None,
             shutdown_by: None,
@@ -68,7 +66,6 @@ impl LiveStreams {
             offsets: BTreeMap::new(),
             end_offsets: BTreeMap::new(),
             offsets_count: 0,
-            last_append: None,
         }
     }
 
@@ -158,6 +155,212 @@ impl LiveStreams {
             })
         })
     }
+
+    /// Runs `act` with what decisions about the group go by.
+    fn with_context<R>(&self, turn: &Turn<'_>, act: impl FnOnce(&Context<'_>) -> R) -> R {
+        act(&Context {
+            config: &config(turn),
+            topics: turn.topics,
+            wall_ms: turn.now.wall_ms,
+            look_at_topics: self.looked_at != Some(turn.topics.version()),
+            configured: self.configured.as_ref(),
+            is_delayed: self.timers.is_armed(&TimerKind::InitialRebalance),
+            offsets: &self.offsets,
+            memory_left: turn.memory_left(),
+            reserved: self.reserved,
+            // An assignment also looks at all members and their offsets. They count as the tasks that need the same memory.
+            pause_ms: Reserved(self.memory_bytes() / memory::ASSIGNED_BYTES).pause_ms(),
+        })
+    }
+
+    pub(super) fn heartbeat(
+        &mut self,
+        turn: &mut Turn<'_>,
+        token: RequestToken,
+        command: &StreamsHeartbeat,
+    ) -> Result<(), Refusal> {
+        if command.member_epoch < JOIN_EPOCH {
+            return self.leave(turn, token, command);
+        }
+        let decision = self.with_context(turn, |context| heartbeat::decide(&self.group, context, command))?;
+        let records = encode(&turn.group_id, &decision.records).map_err(|_| not_encoded())?;
+        let reply = self.carry_out(turn, command, decision);
+        turn.append_ahead(records, Some((token, reply)));
+        Ok(())
+    }
+
+    /// The group that replaces an empty classic one because a member joins with this heartbeat. A refusal leaves the classic group as
+    /// it is.
+    pub(super) fn replacing(
+        classic: &mut ClassicGroup,
+        turn: &mut Turn<'_>,
+        token: RequestToken,
+        command: &StreamsHeartbeat,
+    ) -> Result<Self, Refusal> {
+        let mut records = classic_tombstone(classic, turn)?;
+        let mut streams = Self::new(StreamsGroup::default());
+        let decision =
+            streams.with_context(turn, |context| heartbeat::decide(&streams.group, context, command))?;
+        records.extend(encode(&turn.group_id, &decision.records).map_err(|_| not_encoded())?);
+        classic.drop_soft_state(turn, ErrorCode::RebalanceInProgress);
+        let reply = streams.carry_out(turn, command, decision);
+        turn.append_ahead(records, Some((token, reply)));
+        Ok(streams)
+    }
+
+    fn carry_out(&mut self, turn: &mut Turn<'_>, command: &StreamsHeartbeat, decision: Decision) -> Reply {
+        let Decision { records, mut reply, configured, moves_endpoint, gone, starts_delay } = decision;
+        self.apply_decided(turn, &records, configured);
+        if let Some(gone) = &gone {
+            self.timers.cancel_member(turn, gone);
+        }
+        if starts_delay {
+            let delay_ms = config(turn).initial_rebalance_delay_ms;
+            self.timers.arm(turn, TimerKind::InitialRebalance, delay_ms);
+        }
+        self.arm_session(turn, &reply.member_id);
+        if moves_endpoint {
+            self.endpoint_epoch = self.endpoint_epoch.wrapping_add(1);
+        }
+        self.keep_offsets(&reply.member_id, command, turn.memory_left());
+        reply.endpoint_epoch = self.endpoint_epoch;
+        if command.endpoint_epoch != self.endpoint_epoch {
+            reply.endpoints = endpoints(&self.group, turn.topics);
+        }
+        if command.shutdown_application {
+            self.shutdown_by = Some(reply.member_id.clone());
+        }
+        reply.status.extend(self.shutdown_by.as_ref().map(shutdown));
+        Reply::StreamsHeartbeat(Box::new(reply))
+    }
+
+    fn leave(
+        &mut self,
+        turn: &mut Turn<'_>,
+        token: RequestToken,
+        command: &StreamsHeartbeat,
+    ) -> Result<(), Refusal> {
+        let returns = heartbeat::leave(&self.group, command)?;
+        if command.shutdown_application {
+            self.shutdown_by = Some(command.member_id.detached());
+        }
+        let reply = StreamsHeartbeatReply::of(command.member_id.clone(), command.member_epoch);
+        let answer = Some((token, Reply::StreamsHeartbeat(Box::new(reply))));
+        let Some(returns) = returns else {
+            return self.remove_member(turn, &command.member_id, answer);
+        };
+        let decided = [returns];
+        let records = encode(&turn.group_id, &decided).map_err(|_| not_encoded())?;
+        self.apply_decided(turn, &decided, None);
+        turn.append_ahead(records, answer);
+        Ok(())
+    }
+
+    /// Removes a member; the others share the tasks again.
+    fn remove_member(
+        &mut self,
+        turn: &mut Turn<'_>,
+        member_id: &Text,
+        answer: Option<Answer>,
+    ) -> Result<(), Refusal> {
+        let Some(member) = self.group.members().get(member_id) else { return Ok(()) };
+        if member.metadata.user_endpoint.is_some() {
+            self.endpoint_epoch = self.endpoint_epoch.wrapping_add(1);
+        }
+        let decided = update::remove(&self.group, &member_id.detached());
+        let records = encode(&turn.group_id, &decided).map_err(|_| not_encoded())?;
+        self.timers.cancel_member(turn, member_id);
+        self.apply_decided(turn, &decided, None);
+        turn.append_ahead(records, answer);
+        Ok(())
+    }
+
+    /// The first members of a group have waited for more: now they get their tasks.
+    fn initial_rebalance(&mut self, turn: &mut Turn<'_>) {
+        let decided = self.with_context(turn, |context| update::delay_over(&self.group, context));
+        // If it could not be encoded, the next heartbeat would work the target out.
+        let Ok(records) = encode(&turn.group_id, &decided) else { return };
+        let before_bytes = self.memory_bytes();
+        self.apply_decided(turn, &decided, None);
+        // The timers of many groups can be due in one step.
+        turn.take_memory(self.memory_bytes().saturating_sub(before_bytes));
+        turn.append_ahead(records, None);
+    }
+
+    /// What is decided counts from now on.
+    fn apply_decided(
+        &mut self,
+        turn: &mut Turn<'_>,
+        decided: &[StreamsRecord],
+        configured: Option<Arc<Configured>>,
+    ) {
+        let version = turn.topics.version();
+        let target_epoch = self.group.target_epoch;
+        let mut moved = Vec::new();
+        for record in decided {
+            if let StreamsRecord::Current(member_id, Some(_)) = record {
+                moved.push(member_id.clone());
+            }
+            if let StreamsRecord::Member(member_id, None) = record {
+                self.forget_offsets(member_id);
+            }
+            self.group.apply(record.clone());
+        }
+        if self.group.target_epoch != target_epoch {
+            self.reserved = self.group.targeted();
+        }
+        if self.group.members().is_empty() {
+            self.shutdown_by = None;
+        }
+        if configured.is_some() {
+            self.configured = configured;
+            self.looked_at = Some(version);
+        }
+        for member_id in moved {
+            self.arm_revocation(turn, &member_id);
+        }
+    }
+
+    /// A timer's entry came up: ends the wait for the first members, or removes a member that is silent or slow.
+    pub(super) fn timer_up(&mut self, turn: &mut Turn<'_>, timer: &TimerKind) {
+        if !self.timers.take_if_due(turn, timer) {
+            return;
+        }
+        if let Some(member_id) = timer.member_id() {
+            let removed = self.remove_member(turn, member_id, None);
+            // It cannot fail: the names are in the log already. If it did, the member would stay until it is silent again.
+            debug_assert!(removed.is_ok());
+        } else {
+            self.initial_rebalance(turn);
+        }
+    }
+
+    /// Starts the timeouts of all members.
+    pub(super) fn arm_timers(&mut self, turn: &mut Turn<'_>) {
+        let members: Vec<Text> = self.group.members().keys().cloned().collect();
+        for member_id in members {
+            self.arm_session(turn, &member_id);
+            self.arm_revocation(turn, &member_id);
+        }
+    }
+
+    /// The member showed a sign of life.
+    fn arm_session(&mut self, turn: &mut Turn<'_>, member_id: &Text) {
+        let timeout_ms = config(turn).session_timeout_ms;
+        self.timers.arm(turn, TimerKind::session(member_id), timeout_ms);
+    }
+
+    fn arm_revocation(&mut self, turn: &mut Turn<'_>, member_id: &Text) {
+        let Some(member) = self.group.members().get(member_id) else { return };
+        let revokes =
+            member.current.state == MemberState::UnrevokedPartitions && !member.current.revoking.is_empty();
+        self.timers.set_revocation(turn, member_id, revokes, member.metadata.rebalance_timeout_ms);
+    }
+}
+
+/// The settings of streams groups as they are for this one.
+fn config(turn: &Turn<'_>) -> StreamsGroupConfig {
+    turn.config.streams.of_group(turn.overrides.map(|own| &own.streams))
 }
 
 fn count(offsets: &TaskOffsets) -> usize {
@@ -168,231 +371,8 @@ fn encode(id: &Text, records: &[StreamsRecord]) -> Result<Vec<CoordinatorRecord>
     records.iter().map(|record| crate::streams_group::records::encode(id, record)).collect()
 }
 
-fn not_streams(group_id: &Text) -> Refusal {
+pub(super) fn not_streams(group_id: &Text) -> Refusal {
     Refusal::new(ErrorCode::GroupIdNotFound, format!("Group {group_id} is not a streams group."))
-}
-
-impl GroupCoordinator {
-    pub(super) fn streams_heartbeat(
-        &mut self,
-        now: Now,
-        token: RequestToken,
-        command: &StreamsHeartbeat,
-        effects: &mut Effects,
-    ) {
-        let refuse = |refusal: Refusal| {
-            (token, Reply::StreamsHeartbeat(Box::new(StreamsHeartbeatReply::refused(refusal))))
-        };
-        let joins = command.member_epoch == JOIN_EPOCH;
-        let ready = self.ready_for(heartbeat::validate(command), &command.group_id, joins);
-        if let Err(refusal) = ready {
-            effects.replies.push(refuse(refusal));
-            return;
-        }
-        let found = self.with_group(now, effects, &command.group_id, |turn, group| {
-            if let Err(refusal) = turn.streams_heartbeat(group, token, command) {
-                let (token, reply) = refuse(refusal);
-                turn.reply(token, reply);
-            }
-        });
-        if found.is_none() {
-            effects.replies.push(refuse(group_not_found(&command.group_id)));
-        }
-    }
-}
-
-impl Turn<'_> {
-    /// The settings of streams groups as they are for this one.
-    pub(super) fn streams_config(&self, id: &Text) -> StreamsGroupConfig {
-        self.config.streams.of_group(self.machinery.overrides.get(id).map(|own| &own.streams))
-    }
-
-    fn with_streams_context<R>(
-        &self,
-        id: &Text,
-        streams: &LiveStreams,
-        act: impl FnOnce(&Context<'_>) -> R,
-    ) -> R {
-        let topics = &*self.machinery.topics;
-        act(&Context {
-            config: &self.streams_config(id),
-            topics,
-            wall_ms: self.now.wall_ms,
-            look_at_topics: streams.looked_at != Some(topics.version()),
-            configured: streams.configured.as_ref(),
-            is_delayed: streams.timers.contains_key(&TimerKind::InitialRebalance),
-            offsets: &streams.offsets,
-            memory_left: self.machinery.memory_left(),
-            reserved: streams.reserved,
-            // An assignment also looks at all members and their offsets. They count as the tasks that need the same memory.
-            pause_ms: Reserved(streams.memory_bytes() / memory::ASSIGNED_BYTES).pause_ms(),
-        })
-    }
-
-    fn streams_heartbeat(
-        &mut self,
-        group: &mut LiveGroup,
-        token: RequestToken,
-        command: &StreamsHeartbeat,
-    ) -> Result<(), Refusal> {
-        if command.member_epoch < JOIN_EPOCH {
-            return self.leave_streams_group(group, token, command);
-        }
-        let joins = command.member_epoch == JOIN_EPOCH;
-        let (converted, mut records) = match &group.streams {
-            Some(_) => (None, Vec::new()),
-            // In a group without members, the next member that joins decides the type.
-            None if joins
-                && group.consumer.is_none()
-                && group.share.is_none()
-                && group.state == GroupState::Empty =>
-            {
-                let tombstone = classic_tombstone(group)?;
-                (Some(LiveStreams::new(StreamsGroup::default())), tombstone)
-            }
-            None => return Err(not_streams(&group.id)),
-        };
-        let live = converted.as_ref().or(group.streams.as_deref());
-        let Some(streams) = live else { return Err(not_streams(&group.id)) };
-        let decision = self.with_streams_context(&group.id, streams, |context| {
-            heartbeat::decide(&streams.group, context, command)
-        })?;
-        let Decision { records: decided, mut reply, configured, moves_endpoint, gone, starts_delay } =
-            decision;
-        records.extend(encode(&group.id, &decided).map_err(|_| not_encoded())?);
-        if let Some(converted) = converted {
-            self.become_streams_group(group, converted);
-        }
-        self.apply_streams(group, &decided, configured);
-        if let Some(gone) = &gone {
-            self.cancel_member_timers(group, gone);
-        }
-        if starts_delay {
-            let delay_ms = milliseconds(self.streams_config(&group.id).initial_rebalance_delay_ms);
-            self.arm_consumer_timer(group, TimerKind::InitialRebalance, delay_ms);
-        }
-        self.arm_session(group, &reply.member_id);
-        let topics = Arc::clone(&self.machinery.topics);
-        if let Some(streams) = group.streams.as_deref_mut() {
-            if moves_endpoint {
-                streams.endpoint_epoch = streams.endpoint_epoch.wrapping_add(1);
-            }
-            streams.keep_offsets(&reply.member_id, command, self.machinery.memory_left());
-            reply.endpoint_epoch = streams.endpoint_epoch;
-            if command.endpoint_epoch != streams.endpoint_epoch {
-                reply.endpoints = endpoints(&streams.group, &topics);
-            }
-            if command.shutdown_application {
-                streams.shutdown_by = Some(reply.member_id.clone());
-            }
-            reply.status.extend(streams.shutdown_by.as_ref().map(shutdown));
-        }
-        self.append_ahead(group, records, Some((token, Reply::StreamsHeartbeat(Box::new(reply)))));
-        Ok(())
-    }
-
-    fn leave_streams_group(
-        &mut self,
-        group: &mut LiveGroup,
-        token: RequestToken,
-        command: &StreamsHeartbeat,
-    ) -> Result<(), Refusal> {
-        let Some(streams) = group.streams.as_deref_mut() else { return Err(not_streams(&group.id)) };
-        let returns = heartbeat::leave(&streams.group, command)?;
-        if command.shutdown_application {
-            streams.shutdown_by = Some(command.member_id.detached());
-        }
-        let reply = StreamsHeartbeatReply::of(command.member_id.clone(), command.member_epoch);
-        let answer = Some((token, Reply::StreamsHeartbeat(Box::new(reply))));
-        let Some(returns) = returns else {
-            return self.remove_streams_member(group, &command.member_id, answer);
-        };
-        let decided = [returns];
-        let records = encode(&group.id, &decided).map_err(|_| not_encoded())?;
-        self.apply_streams(group, &decided, None);
-        self.append_ahead(group, records, answer);
-        Ok(())
-    }
-
-    /// Removes a member; the others share the tasks again.
-    pub(super) fn remove_streams_member(
-        &mut self,
-        group: &mut LiveGroup,
-        member_id: &Text,
-        answer: Option<(RequestToken, Reply)>,
-    ) -> Result<(), Refusal> {
-        let Some(streams) = group.streams.as_deref_mut() else { return Ok(()) };
-        let Some(member) = streams.group.members().get(member_id) else { return Ok(()) };
-        if member.metadata.user_endpoint.is_some() {
-            streams.endpoint_epoch = streams.endpoint_epoch.wrapping_add(1);
-        }
-        let decided = update::remove(&streams.group, &member_id.detached());
-        let records = encode(&group.id, &decided).map_err(|_| not_encoded())?;
-        self.cancel_member_timers(group, member_id);
-        self.apply_streams(group, &decided, None);
-        self.append_ahead(group, records, answer);
-        Ok(())
-    }
-
-    /// The first members of a group have waited for more: now they get their tasks.
-    pub(super) fn initial_rebalance(&mut self, group: &mut LiveGroup) {
-        let Some(streams) = group.streams.as_deref() else { return };
-        let decided = self
-            .with_streams_context(&group.id, streams, |context| update::delay_over(&streams.group, context));
-        // If it could not be encoded, the next heartbeat would work the target out.
-        let Ok(records) = encode(&group.id, &decided) else { return };
-        let before_bytes = group.memory_bytes();
-        self.apply_streams(group, &decided, None);
-        // The timers of many groups can be due in one step.
-        if let Some(left) = &mut self.machinery.memory_left {
-            *left = left.saturating_sub(group.memory_bytes().saturating_sub(before_bytes));
-        }
-        self.append_ahead(group, records, None);
-    }
-
-    /// What is decided counts from now on.
-    fn apply_streams(
-        &mut self,
-        group: &mut LiveGroup,
-        decided: &[StreamsRecord],
-        configured: Option<Arc<Configured>>,
-    ) {
-        let version = self.machinery.topics.version();
-        let Some(streams) = &mut group.streams else { return };
-        let target_epoch = streams.group.target_epoch;
-        let mut moved = Vec::new();
-        for record in decided {
-            if let StreamsRecord::Current(member_id, Some(_)) = record {
-                moved.push(member_id.clone());
-            }
-            if let StreamsRecord::Member(member_id, None) = record {
-                streams.forget_offsets(member_id);
-            }
-            streams.group.apply(record.clone());
-        }
-        if streams.group.target_epoch != target_epoch {
-            streams.reserved = streams.group.targeted();
-        }
-        if streams.group.members().is_empty() {
-            streams.shutdown_by = None;
-        }
-        if configured.is_some() {
-            streams.configured = configured;
-            streams.looked_at = Some(version);
-        }
-        for member_id in moved {
-            self.arm_revocation(group, &member_id);
-        }
-    }
-
-    fn become_streams_group(&mut self, group: &mut LiveGroup, streams: LiveStreams) {
-        self.drop_soft_state(group, ErrorCode::RebalanceInProgress);
-        let mut converted = LiveGroup::new(group.id.clone());
-        converted.in_flight = std::mem::take(&mut group.in_flight);
-        converted.appends_in_flight = group.appends_in_flight;
-        converted.streams = Some(Box::new(streams));
-        *group = converted;
-    }
 }
 
 fn shutdown(member_id: &Text) -> Status {

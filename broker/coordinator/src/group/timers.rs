@@ -27,6 +27,20 @@ pub(crate) enum TimerKind {
     Sync,
 }
 
+impl TimerKind {
+    pub(crate) fn session(member_id: &Text) -> Self {
+        Self::Session(member_id.clone())
+    }
+
+    /// The member that has run out of time when this timer is due.
+    pub(crate) fn member_id(&self) -> Option<&Text> {
+        match self {
+            Self::Session(id) | Self::Revocation(id) | Self::Rejoin(id) | Self::Resync(id) => Some(id),
+            Self::InitialRebalance | Self::Join | Self::Sync => None,
+        }
+    }
+}
+
 /// A timer of a group.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TimerKey {
@@ -113,6 +127,11 @@ impl Timers {
     pub(crate) fn len(&self) -> usize {
         self.index.len()
     }
+}
+
+/// A timeout as the wire has it; negative ones are none.
+pub(crate) fn milliseconds(value: i32) -> u64 {
+    u64::try_from(value).unwrap_or(0)
 }
 
 #[cfg(test)]

@@ -189,10 +189,10 @@ impl Harness {
     /// What is live is what the log says.
     pub(super) fn assert_replayed(&self) {
         assert_eq!(self.replayed().durable(), self.machine.durable());
-        let live = self.machine.groups.get("g").and_then(|group| group.consumer.as_ref());
+        let live = self.machine.groups.get("g").and_then(|group| group.kind.as_consumer());
         let logged = self.machine.durable().group("g").and_then(|group| group.consumer.as_ref());
         assert_eq!(live.map(|live| &live.group), logged.map(|logged| &**logged));
-        let live = self.machine.groups.get("g").and_then(|group| group.streams.as_ref());
+        let live = self.machine.groups.get("g").and_then(|group| group.kind.as_streams());
         let logged = self.machine.durable().group("g").and_then(|group| group.streams.as_ref());
         assert_eq!(live.map(|live| &live.group), logged.map(|logged| &**logged));
     }

@@ -11,10 +11,11 @@ use crate::streams_group::{SUBTOPOLOGY_ID_BYTES_MAX, StatusCode, StreamsHeartbea
 pub(super) fn check(harness: &Harness) {
     for (id, group) in &harness.machine.groups {
         let told = harness.memory.get(id).copied().unwrap_or(0);
-        assert_eq!(told, group.memory_bytes(), "{id} was not told");
-        if let Some(consumer) = &group.consumer {
+        assert_eq!(told, group.kind.memory_bytes(), "{id} was not told");
+        if let Some(consumer) = group.kind.as_consumer() {
             assert_eq!(consumer.group.memory_bytes(), counted(&consumer.group), "{id}");
         }
+        let Some(group) = group.kind.as_classic() else { continue };
         let classic: usize = group
             .members
             .values()
@@ -27,11 +28,7 @@ pub(super) fn check(harness: &Harness) {
                     + of_bytes(&member.assignment)
             })
             .sum();
-        if group.pending_members.is_empty()
-            && group.consumer.is_none()
-            && group.share.is_none()
-            && group.streams.is_none()
-        {
+        if group.pending_members.is_empty() {
             assert_eq!(group.memory_bytes(), classic, "{id}");
         }
     }
@@ -186,7 +183,8 @@ fn members_times_topics_are_limited_only_if_subscriptions_differ() {
     let mut h = with_many_topics(2_000, 1, consumer::consumer_config());
     let peer = |id: &str, names: &[&str]| Peer { regex: Some("t.*".to_owned()), ..Peer::new(id, names) };
     peer("a", &[]).join(&mut h);
-    let group = &mut h.machine.groups.get_mut("g").unwrap().consumer.as_mut().unwrap().group;
+    let GroupKind::Consumer(consumer) = &mut h.machine.groups.get_mut("g").unwrap().kind else { panic!() };
+    let group = &mut consumer.group;
     let metadata: MemberMetadata = group.members()["a"].metadata.clone();
     for number in 0..1_300 {
         group.apply(ConsumerRecord::Member(text(&format!("m{number}")), Some(metadata.clone())));

@@ -17,7 +17,7 @@ use ottla_expression::Re2;
 use uuid::Uuid;
 
 use super::*;
-use crate::consumer_group::{ConsumerHeartbeat, PatternMatches};
+use crate::consumer_group::{ConsumerGroupConfig, ConsumerHeartbeat, PatternMatches};
 
 /// Plays the shell: numbers requests, keeps the log, commits appends at once or when told.
 pub(super) struct Harness {

@@ -217,7 +217,7 @@ pub(super) fn codes(reply: &StreamsHeartbeatReply) -> Vec<StatusCode> {
 /// The view of other topics, numbered so that the machine sees that it is new.
 pub(super) fn set_topics(h: &mut Harness, counts: &[(&str, i32)]) {
     let mut view = (*topics(counts)).clone();
-    let version = h.machine.machinery.topics.version();
+    let version = h.machine.topics().version();
     let mut number = 0_u128;
     while view.version() <= version {
         number += 1;

@@ -267,7 +267,7 @@ fn members_epochs_and_targets_survive_a_failover() {
     let mut h = harness(4);
     let (mut a, mut b) = pair(&mut h, |id| Peer::of_instance(id, id));
     let before = h.described();
-    let view = Arc::clone(&h.machine.machinery.topics);
+    let view = Arc::clone(h.machine.topics());
     h.fail_over();
     assert_eq!(
         a.beat(&mut h).error,

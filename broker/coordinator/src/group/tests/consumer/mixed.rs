@@ -91,7 +91,7 @@ impl World {
                 }
             }
             Act::FailOver => {
-                let view = Arc::clone(&self.h.machine.machinery.topics);
+                let view = Arc::clone(self.h.machine.topics());
                 self.h.fail_over();
                 self.h.machine.set_topics(view);
             }

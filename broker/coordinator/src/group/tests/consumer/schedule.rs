@@ -108,7 +108,7 @@ impl Consumers {
     /// Views with the same version are equal. These are built again each time, so they are numbered here.
     fn bump_view(schedule: &mut Schedule<Self>) {
         let mut view = (*schedule.kind.view).clone();
-        let version = schedule.h.machine.machinery.topics.version();
+        let version = schedule.h.machine.topics().version();
         let mut number = 0_u128;
         while view.version() <= version {
             number += 1;

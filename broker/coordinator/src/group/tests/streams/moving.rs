@@ -144,7 +144,7 @@ fn the_next_coordinator_goes_on_where_the_last_one_was() {
     let (mut h, mut one, mut other) = pair();
     other.join(&mut h);
     one.beat(&mut h);
-    let view = Arc::clone(&h.machine.machinery.topics);
+    let view = Arc::clone(h.machine.topics());
     h.fail_over();
     assert_eq!(one.beat(&mut h).error, ErrorCode::CoordinatorLoadInProgress);
     h.machine.set_topics(view);

@@ -134,7 +134,7 @@ impl Streams {
             generation_id: epoch.max(1),
             ..commit_command("g", &[("lines", 0, 1)])
         };
-        let live = schedule.h.machine.groups.get("g").and_then(|group| group.streams.as_ref());
+        let live = schedule.h.machine.groups.get("g").and_then(|group| group.kind.as_streams());
         let Some(live) = live else { return };
         let allowed = live.may_commit(&command).is_ok();
         let member = live.group.members().get(&text(&worker.id));

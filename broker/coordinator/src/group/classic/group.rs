@@ -1,35 +1,29 @@
-//! The soft state of a classic group, which only the current coordinator has.
-//!
-//! A failover loses the waiting requests, a rebalance in progress, member ids that no member has used yet, and how long each
-//! member has been silent. The next coordinator continues with the last generation in the log and starts a new session for every
-//! member.
+//! The state of a classic group.
 
-use std::collections::btree_map;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use ottla_wire::decode::Decoder;
+use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::Message;
 use ottla_wire::persisted::{CONSUMER_PROTOCOL_ITEMS_MAX, ConsumerProtocolSubscription};
 use ottla_wire::text::Text;
 
-use super::command::{JoinedMember, Protocol, RequestToken};
-use super::consumer::LiveConsumer;
-use super::records::{own, own_bytes};
-use super::share::LiveShare;
-use super::state::{DurableGroup, GroupMetadata, StoredMember, TopicPartition};
-use super::streams::LiveStreams;
-use super::timers::{Deadline, TimerKey, TimerKind};
+use super::member::{Member, PendingMembers, protocols_bytes};
+use crate::group::command::{JoinedMember, OffsetCommit, Protocol, RequestToken};
+use crate::group::records::own;
+use crate::group::state::{GroupMetadata, StoredMember};
+use crate::group::timers::{Deadline, milliseconds};
 use crate::memory;
-use ottla_wire::error_code::ErrorCode;
 
 /// The protocol type of consumers, whose subscriptions the coordinator reads.
 pub(crate) const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
 
 /// The states of a classic group.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum GroupState {
     /// No members; perhaps offsets.
+    #[default]
     Empty,
     /// A rebalance began: members are asked to join again.
     PreparingRebalance,
@@ -54,254 +48,61 @@ impl GroupState {
     }
 }
 
-/// A member of a group.
-#[derive(Debug)]
-pub(crate) struct Member {
-    pub(crate) member_id: Text,
-    pub(crate) group_instance_id: Option<Text>,
-    pub(crate) client_id: Text,
-    pub(crate) client_host: Text,
-    pub(crate) rebalance_timeout_ms: i32,
-    pub(crate) session_timeout_ms: i32,
-    pub(crate) protocols: Vec<Protocol>,
-    pub(crate) assignment: Bytes,
-    /// A JoinGroup that waits for the others to join.
-    pub(crate) awaiting_join: Option<RequestToken>,
-    /// A SyncGroup that waits for the leader's assignment.
-    pub(crate) awaiting_sync: Option<RequestToken>,
-    /// It has not completed a join yet: it cannot send heartbeats, because it does not know its id.
-    pub(crate) is_new: bool,
-    pub(crate) session: Deadline,
-}
-
-impl Member {
-    /// Its metadata of a protocol; empty if it does not know that.
-    pub(crate) fn metadata(&self, protocol: Option<&Text>) -> Bytes {
-        let found = self.protocols.iter().find(|known| Some(&known.name) == protocol);
-        found.map(|known| known.metadata.clone()).unwrap_or_default()
-    }
-
-    pub(crate) fn is_static(&self) -> bool {
-        self.group_instance_id.is_some()
-    }
-
-    /// Without its protocols; see [`crate::memory`].
-    fn memory_bytes(&self) -> usize {
-        memory::of_member(&self.member_id, self.texts_bytes()) + memory::of_bytes(&self.assignment)
-    }
-
-    fn texts_bytes(&self) -> usize {
-        memory::of_all(self.group_instance_id.iter().chain([&self.client_id, &self.client_host]))
-    }
-
-    /// All that it has told; see [`crate::memory`].
-    pub(crate) fn told_bytes(&self) -> usize {
-        self.texts_bytes() + protocols_bytes(&self.protocols)
-    }
-
-    fn from_stored(stored: &StoredMember, protocol: Option<&Text>) -> Self {
-        let name = protocol.cloned().unwrap_or_default();
-        Self {
-            member_id: stored.member_id.clone(),
-            group_instance_id: stored.group_instance_id.clone(),
-            client_id: stored.client_id.clone(),
-            client_host: stored.client_host.clone(),
-            rebalance_timeout_ms: stored.rebalance_timeout_ms,
-            session_timeout_ms: stored.session_timeout_ms,
-            protocols: vec![Protocol { name, metadata: stored.subscription.clone() }],
-            assignment: stored.assignment.clone(),
-            awaiting_join: None,
-            awaiting_sync: None,
-            is_new: false,
-            session: Deadline::default(),
-        }
-    }
-}
-
-/// Protocols that do not keep a request's frame alive.
-pub(crate) fn own_protocols(protocols: &[Protocol]) -> Vec<Protocol> {
-    let one = |known: &Protocol| Protocol { name: own(&known.name), metadata: own_bytes(&known.metadata) };
-    protocols.iter().map(one).collect()
-}
-
-/// See [`crate::memory`].
-pub(crate) fn protocols_bytes(protocols: &[Protocol]) -> usize {
-    let one = |known: &Protocol| memory::of_bytes(known.name.as_bytes()) + memory::of_bytes(&known.metadata);
-    protocols.iter().map(one).sum()
-}
-
-/// Member ids that were handed out and not used yet (KIP-394).
-#[derive(Debug, Default)]
-pub(crate) struct PendingMembers {
-    sessions: BTreeMap<Text, Deadline>,
-    ids_bytes: usize,
-}
-
-impl PendingMembers {
-    pub(crate) fn len(&self) -> usize {
-        self.sessions.len()
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.sessions.is_empty()
-    }
-
-    pub(crate) fn get_mut(&mut self, member_id: &Text) -> Option<&mut Deadline> {
-        self.sessions.get_mut(member_id)
-    }
-
-    /// The id must be a new one.
-    pub(crate) fn insert(&mut self, member_id: Text, session: Deadline) {
-        self.ids_bytes += memory::of_bytes(member_id.as_bytes());
-        self.sessions.insert(member_id, session);
-    }
-
-    pub(crate) fn remove(&mut self, member_id: &Text) -> Option<Deadline> {
-        let session = self.sessions.remove(member_id)?;
-        self.ids_bytes -= memory::of_bytes(member_id.as_bytes());
-        Some(session)
-    }
-
-    fn memory_bytes(&self) -> usize {
-        self.sessions.len() * memory::MEMBER_BYTES + self.ids_bytes
-    }
-}
-
-impl IntoIterator for PendingMembers {
-    type Item = (Text, Deadline);
-    type IntoIter = btree_map::IntoIter<Text, Deadline>;
-
-    fn into_iter(self) -> Self::IntoIter {
-        self.sessions.into_iter()
-    }
-}
-
 /// What ends the join phase.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum JoinPhase {
     /// The first rebalance of an empty group: waits `delay_ms` now, at most `remaining_ms` more if members keep coming
     /// (KIP-134).
     Initial { delay_ms: u64, remaining_ms: u64 },
     /// Waits until all have joined again, or the rebalance timeout.
+    #[default]
     Rejoin,
 }
 
-/// A classic group, live.
-#[derive(Debug)]
-pub(crate) struct LiveGroup {
-    pub(crate) id: Text,
+/// A classic group as the leader sees it now. The default is an empty one that never had members.
+#[derive(Debug, Default)]
+pub(crate) struct ClassicGroup {
     pub(crate) state: GroupState,
     /// Since when, milliseconds since the Unix epoch.
     pub(crate) state_timestamp_ms: Option<i64>,
-    /// When the group last had members, milliseconds since the Unix epoch. The log does not have it: a new leader begins with the time at
-    /// which it began to lead.
-    pub(crate) last_used_ms: Option<i64>,
     pub(crate) protocol_type: Option<Text>,
     pub(crate) protocol_name: Option<Text>,
     pub(crate) generation: i32,
     pub(crate) leader: Option<Text>,
     pub(crate) members: BTreeMap<Text, Member>,
     /// group.instance.id to member id.
-    pub(crate) static_members: BTreeMap<Text, Text>,
+    pub(super) static_members: BTreeMap<Text, Text>,
     /// See the type.
     pub(crate) pending_members: PendingMembers,
     /// Members of this generation that have not synced yet.
-    pub(crate) pending_sync: BTreeSet<Text>,
+    pub(super) pending_sync: BTreeSet<Text>,
     /// How many members have a JoinGroup waiting.
-    pub(crate) awaiting_join_count: usize,
+    pub(super) awaiting_join_count: usize,
     /// How many members know each protocol.
-    pub(crate) protocol_counts: BTreeMap<Text, usize>,
+    protocol_counts: BTreeMap<Text, usize>,
     /// What the members told and were assigned.
     told_bytes: usize,
-    pub(crate) join_phase: JoinPhase,
+    pub(super) join_phase: JoinPhase,
     /// During the initial delay: somebody came, so it may be extended.
-    pub(crate) new_member_added: bool,
-    pub(crate) join_timer: Deadline,
-    pub(crate) sync_timer: Deadline,
+    pub(super) new_member_added: bool,
+    pub(super) join_timer: Deadline,
+    pub(super) sync_timer: Deadline,
     /// The topics that the members of a consumer group read, if they can be told.
     pub(crate) subscribed_topics: Option<BTreeSet<Text>>,
-    /// Partitions with commits on their way to the log. A deletion must cover them, because the log has them first; an
-    /// expiry must leave them alone.
-    pub(crate) in_flight: BTreeMap<TopicPartition, OnTheirWay>,
-    /// Appends about this group on their way.
-    pub(crate) appends_in_flight: u32,
-    /// Given for consumer groups (KIP-848). Then what is above of members is as of an empty classic group.
-    pub(crate) consumer: Option<Box<LiveConsumer>>,
-    /// Given for share groups (KIP-932). Likewise.
-    pub(crate) share: Option<Box<LiveShare>>,
-    /// Given for streams groups (KIP-1071). Then what is above of members is as of an empty classic group.
-    pub(crate) streams: Option<Box<LiveStreams>>,
 }
 
-/// How many commits and deletions of a partition's offset are on their way to the log.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct OnTheirWay {
-    /// All of them.
-    pub(crate) all: u32,
-    /// Of transactions.
-    pub(crate) transactional: u32,
-}
-
-impl LiveGroup {
-    pub(crate) fn new(id: Text) -> Self {
-        Self {
-            id,
-            state: GroupState::Empty,
-            state_timestamp_ms: None,
-            last_used_ms: None,
-            protocol_type: None,
-            protocol_name: None,
-            generation: 0,
-            leader: None,
-            members: BTreeMap::new(),
-            static_members: BTreeMap::new(),
-            pending_members: PendingMembers::default(),
-            pending_sync: BTreeSet::new(),
-            awaiting_join_count: 0,
-            protocol_counts: BTreeMap::new(),
-            told_bytes: 0,
-            join_phase: JoinPhase::Rejoin,
-            new_member_added: false,
-            join_timer: Deadline::default(),
-            sync_timer: Deadline::default(),
-            subscribed_topics: None,
-            in_flight: BTreeMap::new(),
-            appends_in_flight: 0,
-            consumer: None,
-            share: None,
-            streams: None,
-        }
-    }
-
-    /// As the log has it, when leadership begins.
-    pub(crate) fn from_durable(id: Text, durable: &DurableGroup) -> Self {
-        if let Some(consumer) = &durable.consumer {
-            let consumer = Some(Box::new(LiveConsumer::new((**consumer).clone())));
-            return Self { consumer, ..Self::new(id) };
-        }
-        if let Some(share) = &durable.share {
-            let share = Some(Box::new(LiveShare::new((**share).clone())));
-            return Self { share, ..Self::new(id) };
-        }
-        if let Some(streams) = &durable.streams {
-            let streams = Some(Box::new(LiveStreams::new((**streams).clone())));
-            return Self { streams, ..Self::new(id) };
-        }
-        match &durable.metadata {
-            Some(metadata) => Self::from_metadata(id, metadata),
-            None => Self::new(id),
-        }
-    }
-
+impl ClassicGroup {
     /// A classic group as the log has it.
-    pub(crate) fn from_metadata(id: Text, metadata: &GroupMetadata) -> Self {
-        let mut group = Self::new(id);
-        group.state = if metadata.members.is_empty() { GroupState::Empty } else { GroupState::Stable };
-        group.state_timestamp_ms = metadata.state_timestamp_ms;
-        group.protocol_type.clone_from(&metadata.protocol_type);
-        group.protocol_name.clone_from(&metadata.protocol_name);
-        group.generation = metadata.generation;
-        group.leader.clone_from(&metadata.leader);
+    pub(crate) fn from_metadata(metadata: &GroupMetadata) -> Self {
+        let mut group = Self {
+            state: if metadata.members.is_empty() { GroupState::Empty } else { GroupState::Stable },
+            state_timestamp_ms: metadata.state_timestamp_ms,
+            protocol_type: metadata.protocol_type.clone(),
+            protocol_name: metadata.protocol_name.clone(),
+            generation: metadata.generation,
+            leader: metadata.leader.clone(),
+            ..Self::default()
+        };
         for stored in &metadata.members {
             group.insert(Member::from_stored(stored, metadata.protocol_name.as_ref()));
         }
@@ -411,15 +212,12 @@ impl LiveGroup {
         self.members.values().map(|member| memory::of_bytes(&member.assignment)).sum()
     }
 
-    /// What its members need, whatever the type of the group; see [`crate::memory`].
+    /// What its members need; see [`crate::memory`].
     pub(crate) fn memory_bytes(&self) -> usize {
         self.told_bytes
             + self.members.len() * memory::MEMBER_BYTES
             + self.pending_members.memory_bytes()
             + memory::of_subscribed_topics(self.subscribed_topics.as_ref().map_or(0, BTreeSet::len))
-            + self.consumer.as_ref().map_or(0, |consumer| consumer.memory_bytes())
-            + self.share.as_ref().map_or(0, |share| share.memory_bytes())
-            + self.streams.as_ref().map_or(0, |streams| streams.memory_bytes())
     }
 
     fn count_protocols(&mut self, protocols: &[Protocol], add: bool) {
@@ -515,7 +313,7 @@ impl LiveGroup {
     /// The topics that consumers subscribe to. None: cannot be told (another protocol type, or metadata of a form that
     /// is not the consumers', or too many topics).
     pub(crate) fn compute_subscribed_topics(&self) -> Option<BTreeSet<Text>> {
-        if self.protocol_type.as_deref() != Some(CONSUMER_PROTOCOL_TYPE) {
+        if !self.is_of_consumers() {
             return None;
         }
         if self.members.is_empty() {
@@ -532,49 +330,45 @@ impl LiveGroup {
         Some(topics)
     }
 
-    /// Whether offsets of the topic must be kept. A consumer group whose subscriptions cannot be read counts as
-    /// subscribed to everything.
+    /// Whether offsets of the topic must be kept. Consumers whose subscriptions cannot be read count as subscribed to everything.
     pub(crate) fn is_subscribed(&self, topic: &Text) -> bool {
-        if let Some(consumer) = &self.consumer {
-            return consumer.group.is_subscribed(topic);
-        }
-        if let Some(streams) = &self.streams {
-            return streams.group.is_subscribed(topic);
-        }
         match &self.subscribed_topics {
             Some(topics) => topics.contains(topic),
-            None => self.protocol_type.as_deref() == Some(CONSUMER_PROTOCOL_TYPE),
+            None => self.is_of_consumers(),
         }
     }
 
-    /// Nothing that anybody would miss: no members, nothing logged, nothing on its way.
+    pub(crate) fn is_of_consumers(&self) -> bool {
+        self.protocol_type.as_deref() == Some(CONSUMER_PROTOCOL_TYPE)
+    }
+
+    /// Nobody is in it or about to join, and it never had a generation.
     pub(crate) fn is_bare(&self) -> bool {
-        self.members.is_empty()
-            && self.consumer.is_none()
-            && self.share.is_none()
-            && self.streams.is_none()
-            && self.pending_members.is_empty()
-            && self.appends_in_flight == 0
-            && self.state == GroupState::Empty
-            && self.generation == 0
+        self.state == GroupState::Empty && self.pending_members.is_empty() && self.generation == 0
     }
 
-    /// Nobody is in it, so it may be deleted.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.state == GroupState::Empty
-            && self.consumer.as_ref().is_none_or(|consumer| consumer.group.members().is_empty())
-            && self.share.as_ref().is_none_or(|share| share.group.members().is_empty())
-            && self.streams.as_ref().is_none_or(|streams| streams.group.members().is_empty())
+    /// Who may commit: members of this generation; and those who are nobody's member while the group has none.
+    pub(crate) fn may_commit(&self, command: &OffsetCommit) -> Result<(), ErrorCode> {
+        let transactional = command.transaction.is_some();
+        if command.generation_id < 0 && self.state == GroupState::Empty {
+            return Ok(());
+        }
+        let instance = command.group_instance_id.as_ref();
+        if command.generation_id >= 0 || !command.member_id.is_empty() || instance.is_some() {
+            self.validate_member(&command.member_id, instance)?;
+            if command.generation_id != self.generation {
+                return Err(ErrorCode::IllegalGeneration);
+            }
+        } else if !transactional && self.state != GroupState::Empty {
+            // Transactions may: older versions of TxnOffsetCommit do not name the member.
+            return Err(ErrorCode::UnknownMemberId);
+        }
+        // The member knows the generation, but not yet what it is assigned in it.
+        if !transactional && self.state == GroupState::CompletingRebalance {
+            return Err(ErrorCode::RebalanceInProgress);
+        }
+        Ok(())
     }
-
-    pub(crate) fn session_key(&self, member_id: &Text) -> TimerKey {
-        TimerKey { group: self.id.clone(), kind: TimerKind::Session(member_id.clone()) }
-    }
-}
-
-/// A timeout as the wire has it; negative ones are none.
-pub(crate) fn milliseconds(value: i32) -> u64 {
-    u64::try_from(value).unwrap_or(0)
 }
 
 /// The topics of a consumer's metadata: the version in front, then the subscription. A later version than the newest
