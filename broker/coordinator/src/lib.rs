@@ -10,6 +10,9 @@
 //!   transactions.
 //! * [`share_partition`]: what a share group has read from one partition; it runs on the leader of that partition.
 //! * [`share_state`]: one partition of `__share_group_state`, which stores that.
+//!
+//! Each machine has a `check` that asserts what must hold in its state. Debug builds and tests run it after every step, on the group,
+//! transactional id or share-partition that the step touched.
 
 pub mod consumer_group;
 pub mod group;
@@ -23,3 +26,6 @@ pub mod streams_group;
 pub mod transaction;
 
 pub use question::Question;
+
+/// Whether the machines check their state after every step. Release builds never do.
+const CHECKS: bool = cfg!(any(test, debug_assertions));

@@ -16,6 +16,12 @@ const NUMBER_BYTES: usize = 32;
 /// A text without its bytes: two allocations and two places in a map.
 const TEXT_BYTES: usize = 128;
 
+/// Whether a check may count everything in a group of this size again. If it did that for large groups too, the time to fill one would
+/// grow with the square of its size.
+pub(crate) fn is_small(bytes: usize) -> bool {
+    bytes <= 32 << 10
+}
+
 /// Texts that have so many bytes together.
 pub(crate) fn of_texts(count: usize, bytes: usize) -> usize {
     count * TEXT_BYTES + 2 * bytes

@@ -351,6 +351,31 @@ impl ConsumerGroup {
         }
     }
 
+    /// Asserts that what is derived agrees with the members. It looks at the whole group.
+    pub(crate) fn check(&self) {
+        let told =
+            self.members.iter().map(|(id, member)| memory::of_member(id, member.metadata.memory_bytes()));
+        let matched = self.regexes.iter().map(|(regex, resolved)| resolved.memory_bytes(regex));
+        assert_eq!(self.told_bytes, told.chain(matched).sum::<usize>());
+        assert_eq!(self.classic_count, self.members.values().filter(|member| member.is_classic()).count());
+        let subscriptions: usize = self.members.values().map(|member| member.metadata.topics.len()).sum();
+        assert_eq!(self.topic_counts.values().sum::<usize>(), subscriptions);
+        for (instance, member_id) in &self.instances {
+            let member = self.members.get(member_id);
+            assert_eq!(member.and_then(|member| member.metadata.instance_id.as_ref()), Some(instance));
+        }
+        for ((topic, partition), member_id) in &self.owners {
+            let has = |assigned: &Assigned| {
+                assigned.get(topic).is_some_and(|numbers| numbers.contains_key(partition))
+            };
+            let current = self.members.get(member_id).map(|member| &member.current);
+            assert!(
+                current.is_some_and(|current| has(&current.assigned) || has(&current.revoking)),
+                "{member_id} owns a partition that it does not have"
+            );
+        }
+    }
+
     fn put_regex(&mut self, regex: Text, resolved: Option<ResolvedRegex>) {
         if let Some(old) = self.regexes.remove(&regex) {
             self.told_bytes -= old.memory_bytes(&regex);

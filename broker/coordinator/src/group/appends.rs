@@ -143,6 +143,11 @@ impl InFlight {
     pub(crate) fn offsets_bytes(&self) -> usize {
         self.offsets_bytes
     }
+
+    pub(super) fn check(&self) {
+        assert!(self.offsets_bytes == 0 || !self.partitions.is_empty(), "memory is counted for no offset");
+        assert!(!self.is_empty() || self.partitions.is_empty(), "offsets are in flight without an append");
+    }
 }
 
 impl Appends {
@@ -296,6 +301,15 @@ impl Appends {
     /// Takes out the delayed tombstones of one group.
     pub(super) fn pop_delayed_tombstones(&mut self) -> Option<(Text, BTreeSet<TopicPartition>)> {
         self.delayed_tombstones.pop_first()
+    }
+
+    pub(super) fn check(&self) {
+        assert!(self.groups.len() <= self.pending.len(), "a group counts appends that are not pending");
+        assert_eq!(self.groups.is_empty(), self.pending.is_empty(), "an append counts for no group");
+        assert!(
+            self.tombstones_bytes == 0 || !self.pending.is_empty(),
+            "tombstones are in flight without an append"
+        );
     }
 }
 

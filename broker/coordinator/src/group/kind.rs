@@ -4,6 +4,7 @@ use ottla_wire::encode::EncodeError;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 
+use super::appends::InFlight;
 use super::classic::{ClassicGroup, GroupState};
 use super::command::CoordinatorRecord;
 use super::consumer::{Downgraded, LiveConsumer};
@@ -12,8 +13,9 @@ use super::share::LiveShare;
 use super::state::DurableGroup;
 use super::streams::LiveStreams;
 use super::timers::TimerKind;
-use super::turn::Turn;
+use super::turn::{GroupTimers, Turn};
 use crate::consumer_group::{ConsumerGroup, ConsumerRecord};
+use crate::memory;
 use crate::share_group::ShareRecord;
 use crate::streams_group::{StreamsGroup, StreamsRecord};
 
@@ -76,6 +78,48 @@ impl LiveGroup {
         rebuilt.arm_timers(turn);
         self.kind = rebuilt;
         self.is_deleted = false;
+    }
+
+    /// Asserts what must hold after every turn. It looks at single members only in small groups.
+    pub(super) fn check(&self, in_flight: &InFlight) {
+        if !crate::CHECKS {
+            return;
+        }
+        let id = &self.id;
+        in_flight.check();
+        if self.is_deleted {
+            assert!(self.kind.is_empty(), "{id} is deleted, but has members");
+            assert!(!in_flight.is_empty(), "{id} is deleted, and nothing will remove it");
+        }
+        let is_small = memory::is_small(self.kind.memory_bytes());
+        // A member without a session would stay forever.
+        let check_session = |timers: &GroupTimers, member_id: &Text| {
+            assert!(timers.is_armed(&TimerKind::session(member_id)), "{member_id} of {id} has no session");
+        };
+        match &self.kind {
+            GroupKind::Classic(classic) => classic.check(),
+            GroupKind::Consumer(consumer) if is_small => {
+                consumer.group.check();
+                consumer
+                    .group
+                    .members()
+                    .keys()
+                    .for_each(|member_id| check_session(&consumer.timers, member_id));
+            }
+            GroupKind::Share(share) if is_small => {
+                share.group.check();
+                share.group.members().keys().for_each(|member_id| check_session(&share.timers, member_id));
+            }
+            GroupKind::Streams(streams) if is_small => {
+                streams.check();
+                streams
+                    .group
+                    .members()
+                    .keys()
+                    .for_each(|member_id| check_session(&streams.timers, member_id));
+            }
+            GroupKind::Consumer(_) | GroupKind::Share(_) | GroupKind::Streams(_) => {}
+        }
     }
 }
 

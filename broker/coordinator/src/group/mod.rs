@@ -358,6 +358,7 @@ impl GroupCoordinator {
         self.append_delayed_tombstones(now, effects);
         self.drop_if_gone(&pending.group);
         self.weigh(&pending.group, effects);
+        self.check(&pending.group);
         self.tick(now, effects);
     }
 
@@ -416,6 +417,7 @@ impl GroupCoordinator {
         }
         self.drop_if_gone(id);
         self.weigh(id, effects);
+        self.check(id);
     }
 
     /// Gives every group its turn.
@@ -427,6 +429,20 @@ impl GroupCoordinator {
     ) {
         for (id, group) in self.groups.iter_mut().filter(|(_, group)| !group.is_deleted) {
             act(group, &self.durable, &mut self.shared.turn(now, id, effects));
+            group.check(self.shared.appends.in_flight(id));
+        }
+    }
+
+    /// Asserts what must hold for a group that a step has touched.
+    fn check(&self, id: &Text) {
+        if !crate::CHECKS {
+            return;
+        }
+        self.shared.appends.check();
+        let in_flight = self.shared.appends.in_flight(id);
+        match self.groups.get(id) {
+            Some(group) => group.check(in_flight),
+            None => assert!(in_flight.is_empty(), "{id} is gone before the results of its appends"),
         }
     }
 

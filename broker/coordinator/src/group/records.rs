@@ -72,6 +72,20 @@ pub(crate) enum Record {
     Other,
 }
 
+impl Record {
+    /// The group that it is about.
+    pub(crate) fn group(&self) -> Option<&Text> {
+        match self {
+            Self::Offset { group, .. }
+            | Self::Group { group, .. }
+            | Self::Consumer { group, .. }
+            | Self::Share { group, .. }
+            | Self::Streams { group, .. } => Some(group),
+            Self::Other => None,
+        }
+    }
+}
+
 /// A text that does not keep the frame or batch alive that it was cut from.
 pub(crate) fn own(text: &Text) -> Text {
     text.detached()

@@ -109,6 +109,18 @@ pub struct DurableGroup {
     offsets_bytes: usize,
 }
 
+impl DurableGroup {
+    /// The log has nothing of it.
+    fn is_bare(&self) -> bool {
+        self.metadata.is_none()
+            && self.consumer.is_none()
+            && self.share.is_none()
+            && self.streams.is_none()
+            && self.offsets.is_empty()
+            && self.pending.is_empty()
+    }
+}
+
 /// Everything that the log of one coordinator partition says.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DurableState {
@@ -178,7 +190,9 @@ impl DurableState {
         key: &Bytes,
         value: Option<&Bytes>,
     ) -> Result<Applied, RecordError> {
-        match records::decode(key, value)? {
+        let record = records::decode(key, value)?;
+        let touched = record.group().filter(|_| crate::CHECKS).cloned();
+        match record {
             Record::Other => return Ok(Applied::Skipped),
             Record::Offset { group, partition, value: Some(mut committed) } => {
                 committed.record_offset = offset;
@@ -201,12 +215,16 @@ impl DurableState {
             Record::Share { group, record } => self.apply_share(group, record),
             Record::Streams { group, record } => self.apply_streams(group, record),
         }
+        if let Some(group) = touched {
+            self.check(&group);
+        }
         Ok(Applied::Changed)
     }
 
     /// The end of a producer's transaction: what it staged before this offset of the log counts, or never was. A marker that
     /// is told late, or a second time, does not end the producer's next transaction.
     pub fn apply_marker(&mut self, offset: i64, producer_id: i64, commit: bool) {
+        let touched = if crate::CHECKS { self.groups_of(producer_id) } else { Vec::new() };
         let staged = self.transactions.remove(&producer_id).unwrap_or_default();
         let (ended, later): (BTreeMap<_, _>, BTreeMap<_, _>) =
             staged.into_iter().partition(|(_, committed)| committed.record_offset < offset);
@@ -229,6 +247,31 @@ impl DurableState {
             }
             self.drop_if_bare(&group);
         }
+        for group in &touched {
+            self.check(group);
+        }
+    }
+
+    /// Asserts what must hold for a group that a record has touched. It looks at single offsets only in small groups.
+    fn check(&self, id: &Text) {
+        let Some(group) = self.groups.get(id) else { return };
+        assert!(!group.is_bare(), "nothing is left of {id}, but it is kept");
+        assert_eq!(group.offsets_bytes == 0, group.offsets.is_empty() && group.pending.is_empty(), "{id}");
+        if !memory::is_small(group.offsets_bytes) {
+            return;
+        }
+        let mut bytes: usize =
+            group.offsets.iter().map(|(partition, offset)| offset.memory_bytes(id, partition)).sum();
+        for (partition, producers) in &group.pending {
+            assert!(!producers.is_empty(), "{partition:?} of {id} waits for no transaction");
+            let key = (id.clone(), partition.clone());
+            for producer_id in producers {
+                let staged = self.transactions.get(producer_id).and_then(|staged| staged.get(&key));
+                assert!(staged.is_some(), "no marker will release {partition:?} of {id}");
+                bytes += staged.map_or(0, |offset| offset.memory_bytes(id, partition));
+            }
+        }
+        assert_eq!(group.offsets_bytes, bytes, "{id}");
     }
 
     /// A part of a consumer group. What ends a part that is not there changes nothing: a compacted log may have
@@ -325,15 +368,7 @@ impl DurableState {
     }
 
     fn drop_if_bare(&mut self, group: &Text) {
-        let bare = |found: &DurableGroup| {
-            found.metadata.is_none()
-                && found.consumer.is_none()
-                && found.share.is_none()
-                && found.streams.is_none()
-                && found.offsets.is_empty()
-                && found.pending.is_empty()
-        };
-        if self.groups.get(group).is_some_and(bare) {
+        if self.groups.get(group).is_some_and(DurableGroup::is_bare) {
             self.groups.remove(group);
         }
     }

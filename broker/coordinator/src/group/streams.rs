@@ -156,6 +156,15 @@ impl LiveStreams {
         })
     }
 
+    /// Asserts that the counts agree with what they count. It looks at the whole group.
+    pub(super) fn check(&self) {
+        self.group.check();
+        assert_eq!(
+            self.offsets_count,
+            self.offsets.values().chain(self.end_offsets.values()).map(count).sum::<usize>()
+        );
+    }
+
     /// Runs `act` with what decisions about the group go by.
     fn with_context<R>(&self, turn: &Turn<'_>, act: impl FnOnce(&Context<'_>) -> R) -> R {
         act(&Context {

@@ -55,6 +55,12 @@ pub(crate) struct Deadline {
     indexed_ms: Option<u64>,
 }
 
+impl Deadline {
+    pub(crate) fn is_armed(&self) -> bool {
+        self.due_ms.is_some()
+    }
+}
+
 /// The index over all deadlines.
 #[derive(Debug, Default)]
 pub(crate) struct Timers {

@@ -247,6 +247,23 @@ impl ShareGroup {
         }
     }
 
+    /// Asserts that what is derived agrees with the members. It looks at the whole group.
+    pub(crate) fn check(&self) {
+        let told =
+            self.members.iter().map(|(id, member)| memory::of_member(id, member.metadata.memory_bytes()));
+        let assigned = self.members.values().map(|member| member.current.memory_bytes());
+        let targets =
+            self.targets.values().map(|target| memory::of_numbers(target.values().map(BTreeSet::len)));
+        assert_eq!(
+            self.told_bytes,
+            told.chain(assigned).chain(targets).sum::<usize>() + self.partitions.memory_bytes()
+        );
+        assert_eq!(
+            self.owned_count,
+            self.members.values().map(|member| member.current.count()).sum::<usize>()
+        );
+    }
+
     /// The records that take it out of the log.
     pub(crate) fn tombstones(&self) -> Vec<ShareRecord> {
         let mut records: Vec<ShareRecord> = Vec::new();

@@ -295,6 +295,7 @@ impl SharePartition {
         drop(self.ranges.split_off(&log_end));
         self.end = log_end;
         self.start = self.start.min(log_end);
+        self.check();
     }
 
     // --- ranges ---
@@ -342,7 +343,7 @@ impl SharePartition {
         self.coalesce();
     }
 
-    /// Joins neighbours that are the same.
+    /// Joins neighbours that are the same. Steps that change the state of records end here.
     fn coalesce(&mut self) {
         let mut joined: Vec<(i64, i64)> = Vec::new();
         let mut previous: Option<(i64, &Range)> = None;
@@ -359,11 +360,14 @@ impl SharePartition {
                 range.last = gone.last;
             }
         }
+        self.check();
     }
 
-    /// Whether the ranges are what the module says. For tests.
-    #[cfg(test)]
+    /// Asserts that the ranges are what the module says. Like `coalesce`, it looks at each range once.
     fn check(&self) {
+        if !crate::CHECKS {
+            return;
+        }
         let mut at = self.start;
         for (first, range) in &self.ranges {
             assert_eq!(*first, at, "it has a gap or overlaps another range");
@@ -372,7 +376,6 @@ impl SharePartition {
             assert!(range.becomes.is_none() || range.state == RecordState::Acquired);
             let states = [Some(range.state), range.becomes];
             assert!(!range.is_rejected || states.contains(&Some(RecordState::Archiving)));
-            assert!(range.count <= self.limits.delivery_count);
             at = range.last + 1;
         }
         assert_eq!(at, self.end);

@@ -5,6 +5,14 @@ use proptest::prelude::*;
 
 use super::*;
 
+impl SharePartition {
+    /// The limit on deliveries holds only while nobody lowers it, so the machine cannot check it itself.
+    fn check_with_limit(&self) {
+        self.check();
+        assert!(self.ranges.values().all(|range| range.count <= self.limits.delivery_count));
+    }
+}
+
 mod dead_letters;
 
 const LIMITS: ShareLimits =
@@ -30,7 +38,7 @@ fn acquire(
 ) -> Vec<(i64, i64, i16)> {
     let from = partition.next_fetch_offset();
     let acquired = partition.acquire(now_ms, &Text::from(member), from, &batches(ranges), wanted(500));
-    partition.check();
+    partition.check_with_limit();
     acquired.into_iter().map(|part| (part.first, part.last, part.delivery_count)).collect()
 }
 
@@ -42,14 +50,14 @@ fn say(
     kind: AcknowledgeType,
 ) -> Result<Option<u64>, ErrorCode> {
     let said = partition.acknowledge(now_ms, member, &[Acknowledgement { first, last, types: vec![kind] }]);
-    partition.check();
+    partition.check_with_limit();
     said
 }
 
 fn save(partition: &mut SharePartition) -> StateWrite {
     let write = partition.begin_write().unwrap();
     partition.write_done(true);
-    partition.check();
+    partition.check_with_limit();
     write
 }
 
@@ -177,7 +185,7 @@ fn what_nobody_may_have_is_archived() {
         FetchedBatch { first: 6, last: 6, is_void: false },
     ];
     let acquired = partition.acquire(0, &Text::from("a"), 0, &fetched, wanted(500));
-    partition.check();
+    partition.check_with_limit();
     assert_eq!((acquired.len(), acquired[0].first, acquired[0].last, acquired[1].first), (2, 2, 3, 6));
     assert_eq!(partition.start_offset(), 2);
     assert!(say(&mut partition, 0, "a", (2, 3), AcknowledgeType::Accept).is_ok());
@@ -191,7 +199,7 @@ fn as_many_as_asked_for_in_whole_batches_or_exactly() {
         let wanted = Wanted { records_max: 4, batch_size: 3, mode };
         let mut partition = partition();
         let acquired = partition.acquire(0, &Text::from("a"), 0, &fetched, wanted);
-        partition.check();
+        partition.check_with_limit();
         acquired.iter().map(|part| (part.first, part.last)).collect::<Vec<_>>()
     };
     assert_eq!(count(AcquireMode::BatchOptimized), [(0, 2), (3, 5)]);
@@ -227,25 +235,25 @@ fn the_log_may_lose_its_head_and_its_tail() {
     let mut partition = partition();
     acquire(&mut partition, 0, "a", &[(0, 9)]);
     partition.log_starts_at(4);
-    partition.check();
+    partition.check_with_limit();
     assert_eq!((partition.start_offset(), partition.end_offset()), (4, 10));
     assert!(say(&mut partition, 0, "a", (0, 9), AcknowledgeType::Accept).is_ok());
     partition.log_starts_at(20);
-    partition.check();
+    partition.check_with_limit();
     partition.write_done(true);
     assert_eq!((partition.start_offset(), partition.next_fetch_offset()), (20, 20));
     let mut partition = partition_of(5, &[batch(7, 9, RecordState::Acknowledged, 1)]);
     partition.log_ends_at(8);
-    partition.check();
+    partition.check_with_limit();
     assert_eq!((partition.start_offset(), partition.end_offset()), (5, 8));
     partition.log_ends_at(3);
-    partition.check();
+    partition.check_with_limit();
     assert_eq!((partition.start_offset(), partition.end_offset()), (3, 3));
 }
 
 fn partition_of(start: i64, batches: &[StateBatch]) -> SharePartition {
     let partition = SharePartition::restore(LIMITS, start, batches).unwrap();
-    partition.check();
+    partition.check_with_limit();
     partition
 }
 
@@ -457,7 +465,7 @@ impl World {
     }
 
     fn check(&self) {
-        self.partition.check();
+        self.partition.check_with_limit();
         let unfinished = |offset: i64| {
             let found = self.partition.ranges.range(..=offset).next_back();
             found.is_some_and(|(_, range)| range.last >= offset && !range.state.is_final())

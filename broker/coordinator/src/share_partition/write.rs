@@ -77,6 +77,7 @@ impl SharePartition {
                 }),
             }
         }
+        self.check();
         Some(StateWrite {
             number: self.writes,
             start_offset,

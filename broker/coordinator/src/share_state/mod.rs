@@ -502,7 +502,36 @@ impl ShareStates {
         if *bytes == 0 {
             self.group_bytes.remove(&key.group_id);
         }
+        self.check(&key);
         Ok(applied)
+    }
+
+    /// Asserts what must hold for a share-partition that a record has touched.
+    fn check(&self, key: &ShareKey) {
+        if !crate::CHECKS {
+            return;
+        }
+        assert_eq!(self.snapshots.len(), self.states.len(), "each state has one snapshot in use");
+        assert_eq!(self.group_bytes.is_empty(), self.states.is_empty(), "memory is counted for states only");
+        let Some(state) = self.states.get(key) else { return };
+        assert!(
+            self.snapshots.contains(&(state.snapshot_offset, key.clone())),
+            "the log would delete the snapshot of {key:?}"
+        );
+        assert!(self.group_bytes.get(&key.group_id).is_some_and(|bytes| *bytes >= self.bytes_of(key)));
+        // A snapshot is taken as it is, and another implementation may have written it.
+        if state.updates > 0 {
+            assert!(
+                state
+                    .batches
+                    .iter()
+                    .all(|batch| batch.is_valid() && batch.first_offset >= state.start_offset)
+            );
+            assert!(
+                state.batches.is_sorted_by(|one, next| one.last_offset < next.first_offset),
+                "batches of {key:?} overlap"
+            );
+        }
     }
 
     fn apply_record(&mut self, offset: i64, record: Record) -> Applied {

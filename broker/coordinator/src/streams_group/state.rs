@@ -417,6 +417,26 @@ impl StreamsGroup {
         }
     }
 
+    /// Asserts that what is derived agrees with the members. It looks at the whole group.
+    pub(crate) fn check(&self) {
+        let told =
+            self.members.iter().map(|(id, member)| memory::of_member(id, member.metadata.memory_bytes()));
+        let topology = self.topology.iter().map(|topology| topology.memory_bytes());
+        assert_eq!(self.told_bytes, told.chain(topology).sum::<usize>());
+        assert_eq!(
+            self.owned_count,
+            self.members.values().map(|member| member.current.count()).sum::<usize>()
+        );
+        for (instance, member_id) in &self.instances {
+            let member = self.members.get(member_id);
+            assert_eq!(member.and_then(|member| member.metadata.instance_id.as_ref()), Some(instance));
+        }
+        let owners = self.owners.values().flat_map(BTreeMap::values);
+        for member_id in owners.flat_map(|owners| owners.active.iter().chain(&owners.copies)) {
+            assert!(self.members.contains_key(member_id), "{member_id} has left, but owns a task");
+        }
+    }
+
     /// Another member may have taken the instance id over since.
     fn forget_instance(&mut self, member_id: &Text) {
         let member = self.members.get(member_id);

@@ -5,7 +5,7 @@
 //! it twice does no harm. The producer epoch, coordinator epoch and time of the decision keep a late marker out of the next
 //! transaction (I66). The producer can begin its next transaction only when all partitions have answered.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
@@ -28,6 +28,24 @@ pub(super) struct MarkersOnTheirWay {
     retry_at_ms: Option<u64>,
     /// A partition has heard from a later coordinator: this one is done.
     is_superseded: bool,
+}
+
+impl MarkersOnTheirWay {
+    /// Asserts that answers find these markers, and that those that failed will be sent again.
+    pub(super) fn check(
+        &self,
+        id: &Text,
+        tokens: &BTreeMap<MarkerToken, Text>,
+        timers: &BTreeSet<(u64, Text)>,
+    ) {
+        assert_eq!(tokens.get(&self.token), Some(id), "answers would not find the markers of {id}");
+        assert!(self.failed.len() <= self.unconfirmed.len(), "{id} would send a confirmed marker again");
+        assert!(self.failed.is_empty() || self.retry_at_ms.is_some(), "{id} would never send a marker again");
+        assert!(
+            self.retry_at_ms.is_none_or(|at_ms| timers.contains(&(at_ms, id.clone()))),
+            "{id} has lost its timer"
+        );
+    }
 }
 
 /// What an outcome means for a partition.
@@ -119,6 +137,7 @@ impl TransactionCoordinator {
         } else if !markers.failed.is_empty() {
             self.retry_later(now, &id);
         }
+        self.check(&id);
     }
 
     /// Every partition knows: the record that ends the transaction.
@@ -162,6 +181,7 @@ impl TransactionCoordinator {
         {
             self.timers.pop_first();
             self.try_again(now, &id, effects);
+            self.check(&id);
         }
         self.end_waits(now, effects);
     }

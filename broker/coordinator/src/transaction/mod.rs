@@ -210,6 +210,7 @@ impl TransactionCoordinator {
         let prepared: Vec<Text> = prepared.map(|(id, _)| id.clone()).collect();
         for id in prepared {
             self.begin_markers(now, &id, effects);
+            self.check(&id);
         }
     }
 
@@ -247,6 +248,7 @@ impl TransactionCoordinator {
                 self.write_for(vec![token], &id, transition, effects);
             }
         }
+        self.check(command.transactional_id());
     }
 
     fn decide(&self, now: Now, command: &Command) -> Result<Decision, ErrorCode> {
@@ -322,7 +324,9 @@ impl TransactionCoordinator {
         effects: &mut Effects,
     ) {
         for id in &transactional_ids {
-            self.live.entry(id.clone()).or_default().is_changing = true;
+            let live = self.live.entry(id.clone()).or_default();
+            debug_assert!(!live.is_changing, "I60: {id} has two pending changes");
+            live.is_changing = true;
         }
         self.last_ticket += 1;
         let ticket = Ticket(self.last_ticket);
@@ -386,6 +390,19 @@ impl TransactionCoordinator {
             self.weigh(id, effects);
             self.serve_waiters(now, id, effects);
             self.drop_if_nothing(id);
+            self.check(id);
+        }
+    }
+
+    /// Asserts what must hold for an id that a step has touched: whatever waits has a way to go on.
+    fn check(&self, id: &Text) {
+        if crate::CHECKS
+            && let Some(live) = self.live.get(id)
+        {
+            waiting::check(id, &live.waiters, &self.waiting_until);
+            if let Some(markers) = &live.markers {
+                markers.check(id, &self.tokens, &self.timers);
+            }
         }
     }
 

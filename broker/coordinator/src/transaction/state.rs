@@ -246,8 +246,20 @@ impl DurableState {
             }
         };
         if let Some(deadline_ms) = before {
-            self.deadlines.remove(&(deadline_ms, transactional_id));
+            self.deadlines.remove(&(deadline_ms, transactional_id.clone()));
         }
+        self.check(&transactional_id);
         Ok(Applied::Changed)
+    }
+
+    /// Asserts what must hold for an id that a record has touched.
+    fn check(&self, id: &Text) {
+        if !crate::CHECKS {
+            return;
+        }
+        assert!(self.deadlines.len() <= self.transactions.len(), "a deadline has outlived its transaction");
+        if let Some(deadline_ms) = self.transaction(id).and_then(TransactionMetadata::deadline_ms) {
+            assert!(self.deadlines.contains(&(deadline_ms, id.clone())), "I65: {id} would never time out");
+        }
     }
 }

@@ -5,6 +5,8 @@
 //! only ask again and again. So the coordinator keeps the requests that say how long they can wait, and writes those of one
 //! producer together.
 
+use std::collections::BTreeSet;
+
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 
@@ -32,6 +34,13 @@ impl Waiter {
         };
         identity(self) == identity(other)
     }
+}
+
+/// Asserts that the additions that wait for an id are few, and that each has a timer.
+pub(super) fn check(id: &Text, waiters: &[Waiter], timers: &BTreeSet<(u64, Text)>) {
+    assert!(waiters.len() <= WAITING_ADDITIONS_MAX, "too many additions wait for {id}");
+    let has_timer = |waiter: &Waiter| timers.contains(&(waiter.until_ms, id.clone()));
+    assert!(waiters.iter().all(has_timer), "an addition waits for {id} without a timer");
 }
 
 impl TransactionCoordinator {
@@ -110,6 +119,7 @@ impl TransactionCoordinator {
                 });
             }
             self.drop_if_nothing(&id);
+            self.check(&id);
         }
     }
 

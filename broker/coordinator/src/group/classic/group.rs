@@ -347,6 +347,45 @@ impl ClassicGroup {
         self.state == GroupState::Empty && self.pending_members.is_empty() && self.generation == 0
     }
 
+    /// Asserts what must hold after every turn. It looks at single members only in small groups.
+    pub(crate) fn check(&self) {
+        let (state, count) = (self.state, self.members.len());
+        let is_preparing = state == GroupState::PreparingRebalance;
+        assert_ne!(state, GroupState::Dead, "only descriptions have this state");
+        assert!(
+            is_preparing || (state == GroupState::Empty) == (count == 0),
+            "{state:?} with {count} members"
+        );
+        assert!(!is_preparing || self.join_timer.is_armed(), "nothing will end the join phase");
+        assert!(
+            self.awaiting_join_count.max(self.static_members.len()).max(self.pending_sync.len()) <= count
+        );
+        if !memory::is_small(self.memory_bytes()) {
+            return;
+        }
+        let members = || self.members.values();
+        assert_eq!(
+            self.awaiting_join_count,
+            members().filter(|member| member.awaiting_join.is_some()).count()
+        );
+        let told = members().map(|member| member.memory_bytes() + protocols_bytes(&member.protocols));
+        assert_eq!(self.told_bytes, told.sum::<usize>());
+        let may_wait = state == GroupState::CompletingRebalance;
+        assert!(
+            may_wait || members().all(|member| member.awaiting_sync.is_none()),
+            "nothing will answer a SyncGroup"
+        );
+        assert!(self.pending_sync.iter().all(|member_id| self.members.contains_key(member_id)));
+        for (instance, member_id) in &self.static_members {
+            let member = self.members.get(member_id);
+            assert_eq!(member.and_then(|member| member.group_instance_id.as_ref()), Some(instance));
+        }
+        for (name, count) in &self.protocol_counts {
+            let knows = |member: &&Member| member.protocols.iter().any(|protocol| protocol.name == *name);
+            assert_eq!(*count, members().filter(knows).count(), "members that know {name}");
+        }
+    }
+
     /// Who may commit: members of this generation; and those who are nobody's member while the group has none.
     pub(crate) fn may_commit(&self, command: &OffsetCommit) -> Result<(), ErrorCode> {
         let transactional = command.transaction.is_some();

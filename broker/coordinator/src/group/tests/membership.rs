@@ -531,3 +531,13 @@ fn nothing_is_answered_but_refusals_before_it_leads() {
     assert_eq!(machine.describe("g"), Err(ErrorCode::NotCoordinator));
     assert_eq!(machine.fetch_offsets(&text("g"), None, false), Err(ErrorCode::NotCoordinator));
 }
+
+#[test]
+#[should_panic(expected = "nothing will end the join phase")]
+fn a_step_checks_the_group_that_it_touches() {
+    let mut h = Harness::new(config());
+    let (ids, generation) = h.form("g", 2);
+    let GroupKind::Classic(group) = &mut h.machine.groups.get_mut("g").unwrap().kind else { return };
+    group.state = GroupState::PreparingRebalance;
+    h.beat("g", &ids[0], generation);
+}
