@@ -206,6 +206,7 @@ impl Session {
             let slots = &self.slots;
             self.active.retain(|&at| slots.get(at as usize).is_some_and(Option::is_some));
         }
+        self.check();
     }
 
     /// The partition may have news.
@@ -216,6 +217,7 @@ impl Session {
             slot.is_active = true;
             self.active.push_back(at);
         }
+        self.check();
     }
 
     /// How many partitions are to be looked at.
@@ -229,6 +231,7 @@ impl Session {
         if let Some(slot) = self.slot_mut(at) {
             slot.is_active = false;
         }
+        self.check();
         Some(at)
     }
 
@@ -241,6 +244,20 @@ impl Session {
                 slot.is_active = true;
                 self.active.push_front(at);
             }
+        }
+        self.check();
+    }
+
+    /// Asserts what must hold after every step. Of the active slots it looks at the first and the last, where steps add and take them.
+    fn check(&self) {
+        if !crate::CHECKS {
+            return;
+        }
+        assert_eq!(self.by_key.len() + self.free.len(), self.slots.len(), "a slot is either used or free");
+        assert!(self.active.len() <= self.by_key.len(), "a slot is active twice");
+        for at in self.active.front().into_iter().chain(self.active.back()) {
+            let slot = self.slot(*at).filter(|slot| slot.is_active);
+            assert_eq!(slot.and_then(|slot| self.by_key.get(&slot.key)), Some(at));
         }
     }
 
@@ -411,6 +428,7 @@ impl<S: Clone> SessionCache<S> {
         }
         let entry = Entry { id, is_privileged, user, size, created_ms: now_ms, used_ms: now_ms, shell };
         self.entries.insert(id, entry);
+        debug_assert!(self.entries.len() <= self.slots, "there are more sessions than slots");
         Ok(evicted)
     }
 

@@ -370,6 +370,31 @@ impl Leader {
         }
     }
 
+    /// Asserts that each follower is there once, and that a proposal only adds members or only removes followers.
+    pub(crate) fn check(&self) {
+        for (at, follower) in self.followers.iter().enumerate() {
+            let is_repeated = self.followers[..at].iter().any(|other| other.broker == follower.broker);
+            assert!(follower.broker != self.broker_id && !is_repeated, "{self:?}");
+        }
+        let has = |isr: &[IsrMember], broker: i32| isr.iter().any(|member| member.broker == broker);
+        match &self.pending {
+            Pending::None => {}
+            Pending::Expand { isr, .. } => {
+                assert!(
+                    isr.len() > self.isr.len() && self.isr.iter().all(|broker| has(isr, *broker)),
+                    "{self:?}"
+                );
+            }
+            Pending::Shrink { isr, .. } => {
+                assert!(
+                    isr.len() < self.isr.len() && isr.iter().all(|member| self.isr.contains(&member.broker)),
+                    "{self:?}"
+                );
+                assert_eq!(has(isr, self.broker_id), self.isr.contains(&self.broker_id), "{self:?}");
+            }
+        }
+    }
+
     pub(crate) fn views(&self) -> impl Iterator<Item = FollowerView> + '_ {
         self.followers.iter().map(|follower| FollowerView {
             broker: follower.broker,

@@ -26,3 +26,6 @@ pub use partition::{
     AckState, Assignment, Effect, Effects, Input, IsrAnswer, IsrState, MachineOptions, Now, PartitionMachine,
 };
 pub use predecessors::{RemovedBrokers, Rivals};
+
+/// Whether the machines check their state after every step. Release builds never do.
+const CHECKS: bool = cfg!(any(test, debug_assertions));

@@ -271,6 +271,27 @@ impl PartitionMachine {
 
     /// Takes a fact and adds what follows from it to `out`. Never fails: facts that are out of date change nothing.
     pub fn step(&mut self, now: Now, input: Input, out: &mut Effects) {
+        self.handle(now, input, out);
+        self.check();
+    }
+
+    /// Asserts what must hold after every step.
+    fn check(&self) {
+        if !crate::CHECKS {
+            return;
+        }
+        assert!(self.high_watermark >= self.log_start, "the high watermark is before the log: {self:?}");
+        let Role::Leader(leader) = &self.role else { return };
+        assert!(
+            self.high_watermark <= self.log_end.max(self.log_start),
+            "the high watermark is beyond the log: {self:?}"
+        );
+        assert!(self.synced_end <= self.log_end, "more is synced than written: {self:?}");
+        assert!(leader.leader_epoch > self.given_up_epoch, "it leads twice in one epoch: {self:?}");
+        leader.check();
+    }
+
+    fn handle(&mut self, now: Now, input: Input, out: &mut Effects) {
         match input {
             Input::Assigned(assignment) => self.assigned(now, assignment, out),
             Input::Offline => self.offline(out),

@@ -71,6 +71,7 @@ impl MetadataImage {
             let record = record.record.as_ref().ok_or(ApplyError::Unknown(index))?;
             next.apply_record(index, record, &mut delta)?;
         }
+        crate::image::check(&next, &delta);
         Ok((next, delta))
     }
 
@@ -211,7 +212,7 @@ impl MetadataImage {
         let at =
             usize::try_from(record.partition).map_err(|_| missing("the partition number is not valid"))?;
         let partition = Arc::new(partition(index, record)?);
-        check(topic.partitions.get(at).map(|old| &**old), &partition).map_err(|problem| {
+        check_partition(topic.partitions.get(at).map(|old| &**old), &partition).map_err(|problem| {
             ApplyError::Invariant(index, format!("partition {} of topic {id}: {problem}", record.partition))
         })?;
         let count = topic.partitions.len();
@@ -295,7 +296,7 @@ impl ControllerRegistration {
 }
 
 /// What holds of every state of a partition, and from one to the next.
-fn check(old: Option<&PartitionImage>, new: &PartitionImage) -> Result<(), &'static str> {
+fn check_partition(old: Option<&PartitionImage>, new: &PartitionImage) -> Result<(), &'static str> {
     let in_replicas = |id: &BrokerId| new.replicas.contains(id);
     if !new.isr.iter().chain(&new.eligible_leader_replicas).all(in_replicas) {
         return Err("the ISR or the eligible leader replicas include a broker that has no replica");

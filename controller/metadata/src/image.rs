@@ -569,6 +569,35 @@ impl MetadataImage {
     }
 }
 
+/// Asserts that an image's indexes agree with what an entry has changed. Release builds never do. A record cannot break this, only a bug
+/// can: [`MetadataImage::apply`] refuses records that do not fit, in every build.
+pub(crate) fn check(image: &MetadataImage, delta: &MetadataDelta) {
+    if !cfg!(any(test, debug_assertions)) {
+        return;
+    }
+    let topics: usize = image.topics.iter().map(|shard| shard.len()).sum();
+    assert_eq!(image.names.iter().map(|shard| shard.len()).sum::<usize>(), topics, "each topic has one name");
+    assert!(image.replica_counts.values().all(|count| *count > 0), "a broker without replicas is counted");
+    for topic in delta.topics.iter().filter_map(|id| image.topic_by_id(*id)) {
+        assert_eq!(image.topic_by_name(&topic.name).map(|found| found.id), Some(topic.id), "{}", topic.name);
+        // The delta does not say which partitions have changed, and a topic can have very many.
+        let ends = topic.partitions.first().into_iter().chain(topic.partitions.last());
+        for broker in ends.flat_map(|partition| &partition.replicas) {
+            assert!(
+                image.replica_counts.contains_key(broker),
+                "the replicas of broker {broker} are not counted"
+            );
+        }
+    }
+    for name in &delta.deleted_topics {
+        let id = image.names[name_shard(name)].get(name);
+        assert!(
+            id.is_none_or(|id| image.topic_by_id(*id).is_some()),
+            "the name {name} has outlived its topic"
+        );
+    }
+}
+
 /// What changed between two images.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MetadataDelta {
