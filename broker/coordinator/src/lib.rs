@@ -16,16 +16,24 @@
 
 pub mod consumer_group;
 pub mod group;
+mod limits;
 mod memory;
 pub mod partitioner;
 mod question;
+mod record;
+mod refusal;
 pub mod share_group;
 pub mod share_partition;
 pub mod share_state;
+mod step;
 pub mod streams_group;
+mod topic_partition;
 pub mod transaction;
 
 pub use question::Question;
+pub use record::{Applied, CoordinatorRecord, RecordError};
+pub use step::{Append, Now, RequestToken, Ticket, Transaction};
+pub use topic_partition::TopicPartition;
 
 /// Whether the machines check their state after every step. Release builds never do.
 const CHECKS: bool = cfg!(any(test, debug_assertions));

@@ -5,7 +5,7 @@
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 
-use crate::consumer_group::Refusal;
+use crate::refusal::Refusal;
 
 /// A member without what it sent: its places in maps and timers.
 pub(crate) const MEMBER_BYTES: usize = 1_024;

@@ -7,6 +7,7 @@ use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 
 use super::state::Partitions;
+use crate::refusal::Refusal;
 
 /// The topics that patterns match. To work that out can take long, so the caller does it before the request, for the patterns that
 /// [`GroupCoordinator::patterns_to_match`](crate::group::GroupCoordinator::patterns_to_match) names.
@@ -86,25 +87,5 @@ impl ConsumerHeartbeatReply {
     /// A refusal that the code says all about.
     pub fn failed(error: ErrorCode) -> Self {
         Self::refused(Refusal::new(error, error.message()))
-    }
-}
-
-/// Why a request is refused.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{message}")]
-pub struct Refusal {
-    /// The code on the wire.
-    pub error: ErrorCode,
-    /// For people.
-    pub message: String,
-}
-
-impl Refusal {
-    pub(crate) fn new(error: ErrorCode, message: impl Into<String>) -> Self {
-        Self { error, message: message.into() }
-    }
-
-    pub(crate) fn unknown_member(member_id: &str) -> Self {
-        Self::new(ErrorCode::UnknownMemberId, format!("Member {member_id} is not a member of the group."))
     }
 }

@@ -4,7 +4,7 @@
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 
-use super::command::{ConsumerHeartbeat, ConsumerHeartbeatReply, Refusal};
+use super::command::{ConsumerHeartbeat, ConsumerHeartbeatReply};
 use super::config::ConsumerGroupConfig;
 use super::leave;
 use super::reconcile::is_subset;
@@ -13,8 +13,9 @@ use super::state::{
     LEAVE_STATIC_EPOCH, MemberMetadata, MemberState, partitions_of,
 };
 use super::update::{self, Context, Update, Updated};
-use crate::group::{MEMBER_TEXTS_BYTES_MAX, MEMBERS_PER_GROUP_MAX, PATTERNS_PER_GROUP_MAX};
+use crate::limits::{MEMBER_TEXTS_BYTES_MAX, MEMBERS_PER_GROUP_MAX, PATTERNS_PER_GROUP_MAX};
 use crate::memory;
+use crate::refusal::Refusal;
 
 /// What follows from a heartbeat.
 #[derive(Debug)]

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_wire::text::Text;
 
-use super::command::{ConsumerHeartbeat, Refusal};
+use super::command::ConsumerHeartbeat;
 use super::heartbeat::{Decision, fenced_instance, left, unknown_instance};
 use super::state::{ConsumerGroup, ConsumerRecord, CurrentAssignment, LEAVE_STATIC_EPOCH, MemberMetadata};
 use super::update::{Context, member_tombstones};
 use super::view::metadata_hash;
+use crate::refusal::Refusal;
 
 /// The time of the last assignment in an empty group: the next member that joins need not wait for the interval between two
 /// assignments.

@@ -19,8 +19,9 @@ mod state;
 pub(crate) mod update;
 mod view;
 
+pub use crate::refusal::Refusal;
 pub use assignor::ASSIGNORS;
-pub use command::{ConsumerHeartbeat, ConsumerHeartbeatReply, PatternMatches, Refusal};
+pub use command::{ConsumerHeartbeat, ConsumerHeartbeatReply, PatternMatches};
 pub use config::{ConsumerGroupConfig, GroupOverrides, MigrationPolicy};
 pub(crate) use leave::NEVER_ASSIGNED_MS;
 pub use state::{

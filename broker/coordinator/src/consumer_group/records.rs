@@ -29,7 +29,7 @@ use uuid::Uuid;
 use super::state::{
     Assigned, ClassicMetadata, ConsumerRecord, CurrentAssignment, MemberMetadata, MemberState, ResolvedRegex,
 };
-use crate::group::{CoordinatorRecord, RecordError};
+use crate::{CoordinatorRecord, RecordError};
 
 /// The version of every value.
 const VALUE_VERSION: i16 = 0;

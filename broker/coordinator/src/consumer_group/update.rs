@@ -10,7 +10,7 @@ use ottla_wire::text::Text;
 use uuid::Uuid;
 
 use super::assignor::{self, Assigning, AssigningMember};
-use super::command::{PatternMatches, Refusal};
+use super::command::PatternMatches;
 use super::config::{ConsumerGroupConfig, GroupOverrides};
 use super::reconcile::Reconciliation;
 use super::state::{
@@ -18,6 +18,7 @@ use super::state::{
 };
 use super::view::{TopicsView, metadata_hash};
 use crate::memory::{self, Reserved};
+use crate::refusal::Refusal;
 
 /// The topics of each member, added up, in a group whose members have different subscriptions. The assignors then look at each of these
 /// pairs, and the other groups of the coordinator wait.

@@ -6,15 +6,12 @@ use bytes::Bytes;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 
-use super::command::{
-    Append, CoordinatorRecord, JoinReply, LeaveReply, OffsetDeleteReply, Protocol, Reply, RequestToken,
-    SyncReply, Ticket, Transaction,
-};
-use super::state::TopicPartition;
+use super::command::{JoinReply, LeaveReply, OffsetDeleteReply, Protocol, Reply, SyncReply};
 use crate::consumer_group::ConsumerHeartbeatReply;
 use crate::memory;
 use crate::share_group::ShareHeartbeatReply;
 use crate::streams_group::StreamsHeartbeatReply;
+use crate::{Append, CoordinatorRecord, RequestToken, Ticket, TopicPartition, Transaction};
 
 /// A reply, and the request that it is for.
 pub(crate) type Answer = (RequestToken, Reply);

@@ -9,14 +9,13 @@ use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 
 use super::classic::{self, CONSUMER_PROTOCOL_TYPE, own_protocols};
-use super::command::{
-    Heartbeat, Join, JoinReply, LeaveReply, MemberIdentity, Reply, RequestToken, Sync, SyncReply,
-};
+use super::command::{Heartbeat, Join, JoinReply, LeaveReply, MemberIdentity, Reply, Sync, SyncReply};
 use super::consumer::{Downgraded, LiveConsumer, encode};
 use super::migrate::{self, classic_assignment, partitions_by_id, subscription_of};
 use super::records::own;
 use super::timers::TimerKind;
 use super::turn::Turn;
+use crate::RequestToken;
 use crate::consumer_group::update::{self, Update, Updated, interval_is_over};
 use crate::consumer_group::{
     ClassicMetadata, ConsumerGroup, ConsumerMember, MemberMetadata, MemberState, MigrationPolicy, heartbeat,

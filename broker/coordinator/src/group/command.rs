@@ -10,61 +10,7 @@ use crate::consumer_group::{ConsumerHeartbeat, ConsumerHeartbeatReply};
 use crate::question::questions;
 use crate::share_group::{ShareHeartbeat, ShareHeartbeatReply, ShareStateCommand};
 use crate::streams_group::{StreamsHeartbeat, StreamsHeartbeatReply};
-
-/// The time of a step. Timeouts count on the monotonic clock, so that a jump of the wall clock expires nobody;
-/// records and offsets carry the wall clock, because the next coordinator must understand them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Now {
-    /// Milliseconds of a clock that never goes back, of this process.
-    pub monotonic_ms: u64,
-    /// Milliseconds since the Unix epoch.
-    pub wall_ms: i64,
-}
-
-/// The shell's name of a request that waits for an answer. Each is answered exactly once.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct RequestToken(pub u64);
-
-/// The machine's name of an append that the shell was told to do.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Ticket(pub u64);
-
-/// A record for the coordinator's log, in Kafka's own format. No value: a tombstone.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CoordinatorRecord {
-    /// The key with its type in front.
-    pub key: Bytes,
-    /// The value with its version in front.
-    pub value: Option<Bytes>,
-}
-
-impl CoordinatorRecord {
-    /// The size of its key and value.
-    pub fn bytes(&self) -> usize {
-        self.key.len() + self.value.as_ref().map_or(0, Bytes::len)
-    }
-}
-
-/// The producer in whose transaction records are written.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Transaction {
-    /// Its producer id.
-    pub producer_id: i64,
-    /// Its epoch.
-    pub producer_epoch: i16,
-}
-
-/// One batch to append. The shell answers with [`committed`](super::GroupCoordinator::committed) once every record is
-/// committed and applied, or with [`failed`](super::GroupCoordinator::failed).
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Append {
-    /// Names it.
-    pub ticket: Ticket,
-    /// Never empty; all or none.
-    pub records: Vec<CoordinatorRecord>,
-    /// Given: the batch is transactional.
-    pub transaction: Option<Transaction>,
-}
+use crate::{Append, RequestToken, Transaction};
 
 /// What the caller has to do after a step, in this order. The state machine keeps replies that depend on an append until it knows
 /// the result of the append; the replies here can be sent immediately.

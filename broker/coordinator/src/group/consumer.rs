@@ -12,7 +12,7 @@ use ottla_wire::text::Text;
 
 use super::appends::Answer;
 use super::classic::ClassicGroup;
-use super::command::{CoordinatorRecord, Now, OffsetCommit, Reply, RequestToken};
+use super::command::{OffsetCommit, Reply};
 use super::config::GroupConfig;
 use super::migrate;
 use super::timers::TimerKind;
@@ -24,6 +24,7 @@ use crate::consumer_group::{
     MemberState, Refusal, TopicsView, leave,
 };
 use crate::memory::Reserved;
+use crate::{CoordinatorRecord, Now, RequestToken};
 
 /// How soon patterns are resolved again after topics have changed: many may change one after the other.
 const REGEX_REFRESH_PAUSE_MS: u64 = 10_000;

@@ -15,8 +15,9 @@ use uuid::Uuid;
 use super::{
     FetchedOffset, FetchedTopic, GroupDescription, GroupListing, Heartbeat, Join, JoinReply, JoinedMember,
     Leave, LeaveReply, MemberDescription, MemberIdentity, OffsetCommit, OffsetToCommit, Protocol, Sync,
-    SyncReply, Transaction,
+    SyncReply,
 };
+use crate::Transaction;
 
 /// Since this version a member must join with the id that it was given (KIP-394).
 const JOIN_REQUIRES_MEMBER_ID: i16 = 4;

@@ -17,12 +17,13 @@ use ottla_wire::text::Text;
 
 use super::appends::{OffsetRecords, Then};
 use super::classic::GroupState;
-use super::command::{Reply, RequestToken};
+use super::command::Reply;
 use super::kind::{GroupKind, LiveGroup};
 use super::records;
-use super::state::{CommittedOffset, DurableGroup, DurableState, TopicPartition};
+use super::state::{CommittedOffset, DurableGroup, DurableState};
 use super::turn::Turn;
 use crate::consumer_group::TopicsView;
+use crate::{RequestToken, TopicPartition};
 
 /// Tombstones in one batch: what a group has may not fit one batch of the log.
 const TOMBSTONES_PER_APPEND_MAX: usize = 1_000;

@@ -6,7 +6,6 @@ use ottla_wire::text::Text;
 
 use super::appends::InFlight;
 use super::classic::{ClassicGroup, GroupState};
-use super::command::CoordinatorRecord;
 use super::consumer::{Downgraded, LiveConsumer};
 use super::records::{self, Record};
 use super::share::LiveShare;
@@ -14,6 +13,7 @@ use super::state::DurableGroup;
 use super::streams::LiveStreams;
 use super::timers::TimerKind;
 use super::turn::{GroupTimers, Turn};
+use crate::CoordinatorRecord;
 use crate::consumer_group::{ConsumerGroup, ConsumerRecord};
 use crate::memory;
 use crate::share_group::ShareRecord;

@@ -16,12 +16,13 @@ use ottla_wire::text::Text;
 
 use super::appends::Answer;
 use super::classic::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, GroupState, Member};
-use super::command::{CoordinatorRecord, Protocol};
+use super::command::Protocol;
 use super::config::GroupConfig;
 use super::consumer::{LiveConsumer, encode, group_not_found, not_encoded};
 use super::records;
 use super::timers::Deadline;
 use super::turn::Turn;
+use crate::CoordinatorRecord;
 use crate::consumer_group::{
     Assigned, ClassicMetadata, ConsumerGroup, ConsumerMember, ConsumerRecord, CurrentAssignment,
     MemberMetadata, MemberState, Partitions, Refusal, TopicsView,

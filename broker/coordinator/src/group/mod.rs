@@ -47,7 +47,7 @@
 //! | `offsets.rs`, `expire.rs` | commits, fetches and deletes offsets; deletes groups |
 //! | `queries.rs`, `describe*.rs` | the questions that change nothing |
 //! | `turn.rs`, `appends.rs`, `timers.rs` | how a group replies, appends and sets timers |
-//! | `config.rs`, `limits.rs` | settings and limits |
+//! | `config.rs` | settings; the fixed limits are in the crate's `limits.rs` |
 
 mod appends;
 mod classic;
@@ -65,7 +65,6 @@ mod describe_share;
 mod describe_streams;
 mod expire;
 mod kind;
-mod limits;
 mod migrate;
 mod offsets;
 mod queries;
@@ -88,11 +87,19 @@ use ottla_wire::text::Text;
 
 use crate::consumer_group::{GroupOverrides, TopicsView};
 
+pub use crate::limits::{
+    GROUP_ID_BYTES_MAX, GROUP_MEMBERS_BYTES_MAX, GROUPS_MAX, MEMBER_PROTOCOLS_BYTES_MAX,
+    MEMBER_PROTOCOLS_MAX, MEMBER_TEXTS_BYTES_MAX, MEMBERS_PER_GROUP_MAX, NEW_MEMBER_JOIN_TIMEOUT_MS,
+    PATTERNS_PER_GROUP_MAX, PENDING_MEMBERS_PER_GROUP_MAX, PROTOCOL_TYPE_BYTES_MAX,
+};
+pub use crate::{
+    Append, Applied, CoordinatorRecord, Now, RecordError, RequestToken, Ticket, TopicPartition, Transaction,
+};
 pub use classic::GroupState;
 pub use command::{
-    Append, Command, CoordinatorRecord, DeleteGroup, Effects, Heartbeat, Join, JoinReply, JoinedMember,
-    Leave, LeaveReply, MemberIdentity, Now, OffsetCommit, OffsetDelete, OffsetDeleteReply, OffsetToCommit,
-    Protocol, Reply, RequestToken, Sync, SyncReply, Ticket, TopicResult, Transaction,
+    Command, DeleteGroup, Effects, Heartbeat, Join, JoinReply, JoinedMember, Leave, LeaveReply,
+    MemberIdentity, OffsetCommit, OffsetDelete, OffsetDeleteReply, OffsetToCommit, Protocol, Reply, Sync,
+    SyncReply, TopicResult,
 };
 pub use config::GroupConfig;
 pub use convert::Client;
@@ -100,14 +107,8 @@ pub use describe::{GroupDescription, GroupFilter, GroupListing, MemberDescriptio
 pub use describe_consumer::{ConsumerGroupDescription, ConsumerMemberDescription, DescribedPartitions};
 pub use describe_share::{ShareGroupDescription, ShareMemberDescription};
 pub use describe_streams::{StreamsGroupDescription, StreamsMemberDescription};
-pub use limits::{
-    GROUP_ID_BYTES_MAX, GROUP_MEMBERS_BYTES_MAX, GROUPS_MAX, MEMBER_PROTOCOLS_BYTES_MAX,
-    MEMBER_PROTOCOLS_MAX, MEMBER_TEXTS_BYTES_MAX, MEMBERS_PER_GROUP_MAX, NEW_MEMBER_JOIN_TIMEOUT_MS,
-    PATTERNS_PER_GROUP_MAX, PENDING_MEMBERS_PER_GROUP_MAX, PROTOCOL_TYPE_BYTES_MAX,
-};
 pub use offsets::{FetchedOffset, FetchedTopic};
-pub use records::{Applied, RecordError};
-pub use state::{CommittedOffset, DurableGroup, DurableState, GroupMetadata, StoredMember, TopicPartition};
+pub use state::{CommittedOffset, DurableGroup, DurableState, GroupMetadata, StoredMember};
 
 use appends::{PendingAppend, Then, metadata_append_error};
 use kind::{GroupKind, LiveGroup};

@@ -7,18 +7,17 @@ use ottla_wire::text::Text;
 
 use super::appends::{OffsetRecords, Then};
 use super::classic::GroupState;
-use super::command::{
-    OffsetCommit, OffsetDelete, OffsetDeleteReply, OffsetToCommit, Reply, RequestToken, TopicResult,
-};
+use super::command::{OffsetCommit, OffsetDelete, OffsetDeleteReply, OffsetToCommit, Reply, TopicResult};
 use super::consumer::check_epoch;
 use super::expire::is_of_deleted_topic;
 use super::kind::GroupKind;
 use super::records::{self, own};
-use super::state::{CommittedOffset, DurableGroup, TopicPartition};
+use super::state::{CommittedOffset, DurableGroup};
 use super::turn::{Shared, Turn};
 use crate::consumer_group::ConsumerGroup;
 use crate::memory;
 use crate::streams_group::StreamsGroup;
+use crate::{RequestToken, TopicPartition};
 
 /// Bytes of a committed offset's record beside its texts.
 const OFFSET_RECORD_BYTES: usize = 64;

@@ -6,7 +6,6 @@ use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 
 use super::GroupCoordinator;
-use super::command::Now;
 use super::consumer::{self, group_not_found};
 use super::describe::{self, GroupDescription, GroupFilter, GroupListing};
 use super::describe_consumer::ConsumerGroupDescription;
@@ -15,6 +14,7 @@ use super::describe_streams::StreamsGroupDescription;
 use super::kind::GroupKind;
 use super::offsets::{self, FetchedTopic};
 use super::share::not_a_share_group;
+use crate::Now;
 use crate::consumer_group::{ConsumerHeartbeat, Refusal};
 use crate::share_group::StatePartitions;
 

@@ -10,7 +10,6 @@
 //! (KIP-1071) [`crate::streams_group::records`]. Records of other types are skipped.
 
 use bytes::Bytes;
-use ottla_wire::decode::DecodeError;
 use ottla_wire::encode::EncodeError;
 use ottla_wire::persisted::{
     self, GroupMetadataKey, GroupMetadataValue, OffsetCommitKey, OffsetCommitValue, Persisted,
@@ -18,11 +17,11 @@ use ottla_wire::persisted::{
 };
 use ottla_wire::text::Text;
 
-use super::command::CoordinatorRecord;
-use super::state::{CommittedOffset, GroupMetadata, StoredMember, TopicPartition};
+use super::state::{CommittedOffset, GroupMetadata, StoredMember};
 use crate::consumer_group::ConsumerRecord;
 use crate::share_group::ShareRecord;
 use crate::streams_group::StreamsRecord;
+use crate::{CoordinatorRecord, RecordError, TopicPartition};
 
 /// Types of keys.
 const OFFSET_COMMIT_KEYS: [i16; 2] = [0, 1];
@@ -32,34 +31,6 @@ const GROUP_METADATA_KEY: i16 = 2;
 const OFFSET_COMMIT_VALUE_VERSION: i16 = 4;
 const OFFSET_COMMIT_VALUE_VERSION_WITH_EXPIRY: i16 = 1;
 const GROUP_METADATA_VALUE_VERSION: i16 = 3;
-
-/// What a record did to the state.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Applied {
-    /// It is part of the state now.
-    Changed,
-    /// It is of a kind that is not kept.
-    Skipped,
-}
-
-/// A record that cannot be understood: the log is damaged, or written by a newer version.
-#[derive(Debug, thiserror::Error)]
-pub enum RecordError {
-    /// Key or value ends too early or holds nonsense.
-    #[error("cannot decode a coordinator record: {0}")]
-    Decode(#[from] DecodeError),
-    /// A streams group's topology that points at nothing.
-    #[error("a coordinator record contains an invalid topology")]
-    Topology,
-    /// A value of a version that is not known.
-    #[error("a coordinator record with key type {key} has an unknown value version: {version}")]
-    Version {
-        /// The type of the key.
-        key: i16,
-        /// The version of the value.
-        version: i16,
-    },
-}
 
 /// A record, understood.
 #[derive(Debug)]

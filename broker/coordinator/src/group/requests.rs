@@ -6,7 +6,7 @@
 use ottla_wire::error_code::ErrorCode;
 
 use super::classic::{self, ClassicGroup, GroupState};
-use super::command::{Command, Heartbeat, Join, LeaveReply, MemberIdentity, Reply, RequestToken, Sync};
+use super::command::{Command, Heartbeat, Join, LeaveReply, MemberIdentity, Reply, Sync};
 use super::config::GroupConfig;
 use super::consumer::{LiveConsumer, group_not_found};
 use super::kind::{GroupKind, LiveGroup};
@@ -15,6 +15,7 @@ use super::state::DurableGroup;
 use super::streams::{LiveStreams, not_streams};
 use super::turn::Turn;
 use super::{expire, offsets};
+use crate::RequestToken;
 use crate::consumer_group::{self, ConsumerHeartbeat, ConsumerHeartbeatReply, JOIN_EPOCH, Refusal};
 use crate::share_group::{self, ShareHeartbeat, ShareHeartbeatReply, ShareStateCommand};
 use crate::streams_group::{self, StreamsHeartbeat, StreamsHeartbeatReply};

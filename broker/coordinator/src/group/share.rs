@@ -9,7 +9,7 @@ use ottla_wire::text::Text;
 use uuid::Uuid;
 
 use super::classic::ClassicGroup;
-use super::command::{CoordinatorRecord, Reply, RequestToken};
+use super::command::Reply;
 use super::consumer::not_encoded;
 use super::timers::TimerKind;
 use super::turn::{GroupTimers, Turn};
@@ -17,6 +17,7 @@ use crate::consumer_group::{Partitions, Refusal};
 use crate::memory::Reserved;
 use crate::share_group::heartbeat::{self, ShareContext};
 use crate::share_group::{ShareGroup, ShareHeartbeat, ShareRecord, ShareStateCommand, offsets, records};
+use crate::{CoordinatorRecord, RequestToken};
 
 /// A share group as the leader sees it now.
 #[derive(Debug, Default)]

@@ -10,20 +10,12 @@ use bytes::Bytes;
 use ottla_wire::text::Text;
 use uuid::Uuid;
 
-use super::records::{self, Applied, Record, RecordError};
+use super::records::{self, Record};
 use crate::consumer_group::{ConsumerGroup, ConsumerRecord};
 use crate::memory;
 use crate::share_group::{ShareGroup, ShareRecord};
 use crate::streams_group::{StreamsGroup, StreamsRecord};
-
-/// A partition of a topic.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct TopicPartition {
-    /// The topic's name.
-    pub topic: Text,
-    /// The partition.
-    pub partition: i32,
-}
+use crate::{Applied, RecordError, TopicPartition};
 
 /// A committed offset.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -14,7 +14,7 @@ use ottla_wire::text::Text;
 
 use super::appends::Answer;
 use super::classic::ClassicGroup;
-use super::command::{CoordinatorRecord, OffsetCommit, Reply, RequestToken};
+use super::command::{OffsetCommit, Reply};
 use super::consumer::{commits_as_nobody, not_encoded};
 use super::migrate::classic_tombstone;
 use super::timers::TimerKind;
@@ -29,6 +29,7 @@ use crate::streams_group::{
     Status, StatusCode, StreamsGroup, StreamsGroupConfig, StreamsHeartbeat, StreamsHeartbeatReply,
     StreamsMember, StreamsRecord, TaskOffsets,
 };
+use crate::{CoordinatorRecord, RequestToken};
 
 /// A streams group as the leader sees it now.
 #[derive(Debug)]

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use ottla_wire::text::Text;
 
 use super::appends::{Answer, Appends, InFlight, OffsetRecords, Then};
-use super::command::{CoordinatorRecord, Effects, Now, Reply, RequestToken};
+use super::command::{Effects, Reply};
 use super::config::GroupConfig;
-use super::state::TopicPartition;
 use super::timers::{Deadline, TimerKey, TimerKind, Timers, milliseconds};
 use crate::consumer_group::{GroupOverrides, TopicsView};
+use crate::{CoordinatorRecord, Now, RequestToken, TopicPartition};
 
 /// What all groups of a coordinator share.
 #[derive(Debug)]

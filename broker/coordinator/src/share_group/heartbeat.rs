@@ -13,7 +13,7 @@ use super::state::{ShareCurrent, ShareGroup, ShareMember, ShareMetadata, ShareRe
 use crate::consumer_group::{
     JOIN_EPOCH, LEAVE_EPOCH, NEVER_ASSIGNED_MS, Partitions, Refusal, TopicsView, metadata_hash,
 };
-use crate::group::{MEMBER_TEXTS_BYTES_MAX, MEMBERS_PER_GROUP_MAX};
+use crate::limits::{MEMBER_TEXTS_BYTES_MAX, MEMBERS_PER_GROUP_MAX};
 use crate::memory::{self, Reserved};
 
 /// The topics of each member, added up. A heartbeat that changes the group looks at each of these pairs, and the other groups of the

@@ -28,7 +28,7 @@ use uuid::Uuid;
 
 use super::state::{ShareCurrent, ShareMetadata, ShareRecord, StatePartitions};
 use crate::consumer_group::Partitions;
-use crate::group::{CoordinatorRecord, RecordError};
+use crate::{CoordinatorRecord, RecordError};
 
 /// The version of every value.
 const VALUE_VERSION: i16 = 0;

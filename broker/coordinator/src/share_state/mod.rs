@@ -27,7 +27,7 @@ use uuid::Uuid;
 
 pub use batches::{StateBatch, merge};
 
-use crate::group::{Applied, CoordinatorRecord, RecordError};
+use crate::{Applied, CoordinatorRecord, RecordError};
 use records::Record;
 
 /// Share-partitions of one partition of the topic. One more is refused with POLICY_VIOLATION.

@@ -13,7 +13,7 @@ use ottla_wire::persisted::{
 };
 
 use super::{ShareKey, ShareState, StateBatch};
-use crate::group::{CoordinatorRecord, RecordError};
+use crate::{CoordinatorRecord, RecordError};
 
 /// The version of every value.
 const VALUE_VERSION: i16 = 0;

@@ -18,7 +18,7 @@ use super::update::{self, Context, Update, Updated};
 use super::{MEMBER_ID_BYTES_MAX, TASK_OFFSETS_PER_MEMBER_MAX};
 use crate::consumer_group::heartbeat::{fenced_instance, unknown_instance, unreleased_instance};
 use crate::consumer_group::{JOIN_EPOCH, LEAVE_STATIC_EPOCH, MemberState, Refusal};
-use crate::group::{MEMBER_TEXTS_BYTES_MAX, MEMBERS_PER_GROUP_MAX};
+use crate::limits::{MEMBER_TEXTS_BYTES_MAX, MEMBERS_PER_GROUP_MAX};
 use crate::memory;
 
 /// What follows from a heartbeat.

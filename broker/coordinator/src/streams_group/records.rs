@@ -33,7 +33,7 @@ use super::topology::Topology;
 use crate::consumer_group::records::{
     coordinator_record, decode_value, member_state, state_number, with_epochs,
 };
-use crate::group::{CoordinatorRecord, RecordError};
+use crate::{CoordinatorRecord, RecordError};
 
 /// Lists of tasks have the same shape in every message, but types of their own.
 macro_rules! tasks_of {

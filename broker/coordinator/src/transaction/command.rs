@@ -5,8 +5,8 @@ use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 
 use super::state::{NO_PRODUCER_EPOCH, NO_PRODUCER_ID, TransactionVersion};
-use crate::group::{Append, RequestToken, TopicPartition};
 use crate::question::questions;
+use crate::{Append, RequestToken, TopicPartition};
 
 /// First versions of requests that know PRODUCER_FENCED (KIP-588); see [`for_request_version`].
 pub const PRODUCER_FENCED_SINCE_INIT_PRODUCER_ID: i16 = 4;

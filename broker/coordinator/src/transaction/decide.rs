@@ -15,7 +15,7 @@ use super::state::{
     TransactionState, TransactionVersion, partitions_bytes,
 };
 use super::{PARTITIONS_PER_TRANSACTION_MAX, TransactionConfig};
-use crate::group::TopicPartition;
+use crate::TopicPartition;
 
 /// What follows from a request that is not refused.
 #[derive(Debug, Clone, PartialEq, Eq)]

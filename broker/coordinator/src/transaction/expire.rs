@@ -8,7 +8,7 @@ use super::command::Effects;
 use super::decide::Fencing;
 use super::records;
 use super::{Then, TransactionCoordinator};
-use crate::group::Now;
+use crate::Now;
 
 /// Ids forgotten in one batch: their records must fit one batch of the log.
 const TOMBSTONES_PER_APPEND_MAX: usize = 1_000;

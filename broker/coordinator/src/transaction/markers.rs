@@ -14,7 +14,7 @@ use super::command::{Effects, MarkerOutcome, MarkerToken, SendMarkers};
 use super::decide;
 use super::state::{TransactionMetadata, TransactionState};
 use super::{MARKER_RETRY_PAUSE_MS, Then, TransactionCoordinator};
-use crate::group::{Now, TopicPartition};
+use crate::{Now, TopicPartition};
 
 /// The end of one transaction.
 #[derive(Debug, Clone)]

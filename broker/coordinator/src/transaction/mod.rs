@@ -53,7 +53,7 @@ pub use state::{
 };
 pub use waiting::WAITING_ADDITIONS_MAX;
 
-use crate::group::{Append, CoordinatorRecord, Now, RequestToken, Ticket, TopicPartition};
+use crate::{Append, CoordinatorRecord, Now, RequestToken, Ticket, TopicPartition};
 use decide::{Decision, View};
 use markers::MarkersOnTheirWay;
 use waiting::Waiter;

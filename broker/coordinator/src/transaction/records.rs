@@ -10,7 +10,7 @@ use ottla_wire::persisted::{self, Persisted, TransactionLogKey, TransactionLogVa
 use ottla_wire::text::Text;
 
 use super::state::{TransactionMetadata, TransactionState, TransactionVersion};
-use crate::group::{CoordinatorRecord, TopicPartition};
+use crate::{CoordinatorRecord, TopicPartition};
 
 /// A record that cannot be understood: the log is damaged, or written by a newer version.
 #[derive(Debug, thiserror::Error)]

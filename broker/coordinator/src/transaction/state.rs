@@ -7,7 +7,7 @@ use bytes::Bytes;
 use ottla_wire::text::Text;
 
 use super::records::{self, Record, RecordError};
-use crate::group::TopicPartition;
+use crate::TopicPartition;
 use crate::memory;
 
 /// The producer id that means that there is none.

@@ -13,7 +13,7 @@ use ottla_wire::text::Text;
 use super::command::{AddPartitions, Effects, Reply};
 use super::decide::{Decision, Transition};
 use super::{Then, TransactionCoordinator};
-use crate::group::{Now, RequestToken};
+use crate::{Now, RequestToken};
 
 /// Additions that wait for one id. One more is told CONCURRENT_TRANSACTIONS.
 pub const WAITING_ADDITIONS_MAX: usize = 256;

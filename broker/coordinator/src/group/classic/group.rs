@@ -10,7 +10,8 @@ use ottla_wire::persisted::{CONSUMER_PROTOCOL_ITEMS_MAX, ConsumerProtocolSubscri
 use ottla_wire::text::Text;
 
 use super::member::{Member, PendingMembers, protocols_bytes};
-use crate::group::command::{JoinedMember, OffsetCommit, Protocol, RequestToken};
+use crate::RequestToken;
+use crate::group::command::{JoinedMember, OffsetCommit, Protocol};
 use crate::group::records::own;
 use crate::group::state::{GroupMetadata, StoredMember};
 use crate::group::timers::{Deadline, milliseconds};

@@ -8,16 +8,17 @@ use ottla_wire::text::Text;
 use super::group::{ClassicGroup, GroupState};
 use super::member::{Member, own_protocols, protocols_bytes};
 use super::rebalance::joined;
+use crate::RequestToken;
 use crate::group::appends::{StaticReplacement, Then};
-use crate::group::command::{Join, JoinReply, Protocol, Reply, RequestToken};
+use crate::group::command::{Join, JoinReply, Protocol, Reply};
 use crate::group::config::GroupConfig;
-use crate::group::limits::{
-    GROUP_MEMBERS_BYTES_MAX, MEMBER_PROTOCOLS_BYTES_MAX, MEMBER_PROTOCOLS_MAX, MEMBERS_PER_GROUP_MAX,
-    NEW_MEMBER_JOIN_TIMEOUT_MS, PENDING_MEMBERS_PER_GROUP_MAX, PROTOCOL_TYPE_BYTES_MAX,
-};
 use crate::group::records::{self, own};
 use crate::group::timers::{Deadline, TimerKind, milliseconds};
 use crate::group::turn::Turn;
+use crate::limits::{
+    GROUP_MEMBERS_BYTES_MAX, MEMBER_PROTOCOLS_BYTES_MAX, MEMBER_PROTOCOLS_MAX, MEMBERS_PER_GROUP_MAX,
+    NEW_MEMBER_JOIN_TIMEOUT_MS, PENDING_MEMBERS_PER_GROUP_MAX, PROTOCOL_TYPE_BYTES_MAX,
+};
 use crate::memory;
 
 /// Checks what does not depend on the group.

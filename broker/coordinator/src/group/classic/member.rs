@@ -6,7 +6,8 @@ use bytes::Bytes;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 
-use crate::group::command::{JoinReply, Protocol, Reply, RequestToken, SyncReply};
+use crate::RequestToken;
+use crate::group::command::{JoinReply, Protocol, Reply, SyncReply};
 use crate::group::records::{own, own_bytes};
 use crate::group::state::StoredMember;
 use crate::group::timers::Deadline;

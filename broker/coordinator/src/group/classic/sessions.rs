@@ -4,7 +4,8 @@ use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 
 use super::group::{ClassicGroup, GroupState};
-use crate::group::command::{Reply, RequestToken};
+use crate::RequestToken;
+use crate::group::command::Reply;
 use crate::group::timers::{TimerKind, milliseconds};
 use crate::group::turn::Turn;
 

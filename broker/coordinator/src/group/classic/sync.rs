@@ -7,8 +7,9 @@ use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 
 use super::group::{ClassicGroup, GroupState};
+use crate::RequestToken;
 use crate::group::appends::{PendingAssignment, Then};
-use crate::group::command::{Reply, RequestToken, Sync, SyncReply};
+use crate::group::command::{Reply, Sync, SyncReply};
 use crate::group::records::{self, own, own_bytes};
 use crate::group::timers::TimerKind;
 use crate::group::turn::Turn;
