@@ -59,8 +59,8 @@ impl LiveGroup {
         !self.is_deleted && self.kind.is_empty()
     }
 
-    /// An append that the group was ahead by has failed. The group goes back to what the log has, with the records that are still on
-    /// their way.
+    /// An append that the group was ahead by has failed, or its deletion has. The group goes back to what the log has, with the records
+    /// that are still on their way.
     pub(super) fn rebuild(
         &mut self,
         turn: &mut Turn<'_>,

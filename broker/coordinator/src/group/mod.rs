@@ -357,7 +357,7 @@ impl GroupCoordinator {
             });
         }
         self.append_delayed_tombstones(now, effects);
-        self.drop_if_gone(&pending.group);
+        self.drop_if_gone(now, &pending.group, effects);
         self.weigh(&pending.group, effects);
         self.check(&pending.group);
         self.tick(now, effects);
@@ -416,7 +416,7 @@ impl GroupCoordinator {
         if !was_empty || !group.is_empty() {
             group.last_used_ms = Some(now.wall_ms);
         }
-        self.drop_if_gone(id);
+        self.drop_if_gone(now, id, effects);
         self.weigh(id, effects);
         self.check(id);
     }
@@ -486,14 +486,17 @@ impl GroupCoordinator {
 
     /// Forgets a deleted group once its deletion is settled, and one that never came to anything. If the log did not
     /// take all of a deletion, the group is what the log has left of it.
-    fn drop_if_gone(&mut self, id: &Text) {
+    fn drop_if_gone(&mut self, now: Now, id: &Text, effects: &mut Effects) {
         let Some(group) = self.groups.get_mut(id) else { return };
         if !self.shared.appends.in_flight(id).is_empty() {
             return;
         }
         let is_bare = group.kind.as_classic().is_some_and(classic::ClassicGroup::is_bare);
         match self.durable.group(id) {
-            Some(durable) if group.is_deleted => *group = LiveGroup::new(group.id.clone(), Some(durable)),
+            Some(durable) if group.is_deleted => {
+                let turn = &mut self.shared.turn(now, &group.id, effects);
+                group.rebuild(turn, Some(durable), &[]);
+            }
             None if group.is_deleted || is_bare => drop(self.groups.remove(id)),
             _ => {}
         }

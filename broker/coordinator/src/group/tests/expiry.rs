@@ -296,3 +296,35 @@ fn a_group_with_large_tombstones_is_deleted_in_steps() {
     assert_eq!(h.delete(&group), ErrorCode::None);
     assert_eq!(h.machine.durable().memory_bytes(), 0);
 }
+
+#[test]
+fn members_that_come_back_with_a_group_whose_deletion_failed_time_out() {
+    let mut h = harness();
+    let (ids, _) = h.form("g", 1);
+    h.held = true;
+    h.leave("g", &[(&ids[0], None)]);
+    h.fail(ErrorCode::NotEnoughReplicas);
+    h.send(Command::DeleteGroup(DeleteGroup { group_id: text("g") }));
+    h.fail(ErrorCode::NotEnoughReplicas);
+    h.held = false;
+    assert_eq!(h.state("g"), GroupState::Stable, "the log still has the member");
+    h.pass(10_000);
+    assert_eq!((h.state("g"), h.delete("g")), (GroupState::Empty, ErrorCode::None));
+}
+
+#[test]
+fn a_failed_deletion_does_not_make_offsets_expire_sooner() {
+    let mut h = harness();
+    h.machine.set_topics(super::consumer::topics(&[("t", 1)]));
+    h.commit_simple("g", &[("t", 0, 1)]);
+    h.pass(RETENTION_MS);
+    let mut peer = Peer::new("a", &["t"]);
+    assert_eq!((peer.join(&mut h), peer.leave(&mut h, LEAVE_EPOCH)), (ErrorCode::None, ErrorCode::None));
+    h.held = true;
+    h.send(Command::DeleteGroup(DeleteGroup { group_id: text("g") }));
+    h.fail(ErrorCode::NotEnoughReplicas);
+    h.fail(ErrorCode::NotEnoughReplicas);
+    h.held = false;
+    h.expire();
+    assert_eq!(h.fetched("g").len(), 1, "the last member has only just left");
+}
