@@ -41,6 +41,8 @@ pub(crate) struct InFlight {
     offsets_bytes: usize,
     /// The last one whose records the group has applied already.
     last_ahead: Option<Ticket>,
+    /// The last one that deletes the group, while it is pending.
+    deletion: Option<Ticket>,
 }
 
 /// How many commits and deletions of a partition's offset are on their way to the log.
@@ -124,6 +126,10 @@ impl InFlight {
         self.appends == 0
     }
 
+    pub(super) fn has_deletion(&self) -> bool {
+        self.deletion.is_some()
+    }
+
     /// The partitions whose offsets are being committed or deleted.
     pub(crate) fn partitions(&self) -> impl Iterator<Item = &TopicPartition> {
         self.partitions.keys()
@@ -149,8 +155,13 @@ impl InFlight {
 
 impl Appends {
     pub(super) fn in_flight(&self, group: &str) -> &InFlight {
-        static NOTHING: InFlight =
-            InFlight { appends: 0, partitions: BTreeMap::new(), offsets_bytes: 0, last_ahead: None };
+        static NOTHING: InFlight = InFlight {
+            appends: 0,
+            partitions: BTreeMap::new(),
+            offsets_bytes: 0,
+            last_ahead: None,
+            deletion: None,
+        };
         self.groups.get(group).unwrap_or(&NOTHING)
     }
 
@@ -219,6 +230,27 @@ impl Appends {
         append
     }
 
+    /// Adds the records that take the group itself out of the log.
+    pub(super) fn add_deletion(
+        &mut self,
+        group: &Text,
+        records: Vec<CoordinatorRecord>,
+        then: Then,
+    ) -> Append {
+        let append = self.add(group, records, then);
+        if let Some(in_flight) = self.groups.get_mut(group) {
+            in_flight.deletion = Some(append.ticket);
+        }
+        append
+    }
+
+    /// Whether the last pending append of the group deletes it.
+    pub(super) fn ends_with_deletion(&self, group: &Text) -> bool {
+        self.in_flight(group).deletion.is_some_and(|deletion| {
+            self.pending.range(deletion..).skip(1).all(|(_, pending)| pending.group != *group)
+        })
+    }
+
     /// Where an answer waits until the log has caught up with the group. `None`: it has.
     pub(super) fn followers(&mut self, group: &str) -> Option<&mut Vec<Answer>> {
         let ticket = self.groups.get(group)?.last_ahead?;
@@ -226,10 +258,14 @@ impl Appends {
     }
 
     /// The records by which a group is still ahead of the log after one of its appends has failed. Answers wait for these from now on.
+    /// Records before a pending deletion no longer count.
     pub(super) fn still_ahead(&mut self, group: &Text) -> Vec<CoordinatorRecord> {
         let Some(in_flight) = self.groups.get_mut(group) else { return Vec::new() };
-        let ahead =
-            self.pending.iter().filter(|(_, pending)| pending.group == *group && !pending.ahead.is_empty());
+        let first = in_flight.deletion.unwrap_or(Ticket(0));
+        let ahead = self
+            .pending
+            .range(first..)
+            .filter(|(_, pending)| pending.group == *group && !pending.ahead.is_empty());
         in_flight.last_ahead = ahead.clone().next_back().map(|(ticket, _)| *ticket);
         ahead.flat_map(|(_, pending)| &pending.ahead).cloned().collect()
     }
@@ -240,6 +276,7 @@ impl Appends {
         self.tombstones_bytes -= pending.tombstones_bytes;
         if let Some(in_flight) = self.groups.get_mut(&pending.group) {
             in_flight.appends -= 1;
+            in_flight.deletion.take_if(|deletion| *deletion == ticket);
             in_flight.offsets_bytes -= pending.offsets_bytes;
             for partition in &pending.partitions {
                 if let Some(ways) = in_flight.partitions.get_mut(partition) {

@@ -121,7 +121,7 @@ fn delete(group: &mut LiveGroup, turn: &mut Turn<'_>, mut partitions: BTreeSet<T
     while !partitions.is_empty() {
         append_tombstones(turn, &mut partitions);
     }
-    turn.append(records, then);
+    turn.append_deletion(records, then);
     group.is_deleted = true;
 }
 

@@ -381,7 +381,10 @@ impl GroupCoordinator {
         } else if let Some(group) = self.groups.get_mut(&failed.group) {
             let ahead = self.shared.appends.still_ahead(&failed.group);
             let turn = &mut self.shared.turn(now, &failed.group, effects);
-            group.rebuild(turn, self.durable.group(&failed.group), &ahead);
+            // The log is about to lose a group whose deletion is pending, so there is nothing to go back to.
+            let durable = self.durable.group(&failed.group).filter(|_| !turn.in_flight().has_deletion());
+            group.rebuild(turn, durable, &ahead);
+            group.is_deleted = self.shared.appends.ends_with_deletion(&failed.group);
         }
     }
 

@@ -124,6 +124,11 @@ impl Turn<'_> {
         self.effects.appends.push(self.appends.add(&self.group_id, records, then));
     }
 
+    /// Appends the records that take the group itself out of the log.
+    pub(crate) fn append_deletion(&mut self, records: Vec<CoordinatorRecord>, then: Then) {
+        self.effects.appends.push(self.appends.add_deletion(&self.group_id, records, then));
+    }
+
     /// Appends commits or tombstones of offsets.
     pub(crate) fn append_offsets(&mut self, offsets: OffsetRecords, then: Then) {
         self.effects.appends.push(self.appends.add_offsets(&self.group_id, offsets, then));

@@ -328,3 +328,20 @@ fn a_failed_deletion_does_not_make_offsets_expire_sooner() {
     h.expire();
     assert_eq!(h.fetched("g").len(), 1, "the last member has only just left");
 }
+
+#[test]
+fn a_failed_append_does_not_undo_a_pending_deletion() {
+    let mut h = super::consumer::harness(1);
+    let mut peer = Peer::new("a", &["t"]);
+    assert_eq!((peer.join(&mut h), peer.leave(&mut h, LEAVE_EPOCH)), (ErrorCode::None, ErrorCode::None));
+    h.held = true;
+    let deletion = h.send(Command::DeleteGroup(DeleteGroup { group_id: text("g") }));
+    h.send(Command::ConsumerHeartbeat(Box::new(peer.join_command())));
+    // The log has taken the deletion, and refuses the join at once.
+    h.appends.swap(0, 1);
+    h.fail(ErrorCode::NotEnoughReplicas);
+    assert_eq!(h.listing(), None);
+    h.commit();
+    assert_eq!((h.answer(deletion), h.listing()), (Reply::DeleteGroup(ErrorCode::None), None));
+    h.assert_replayed();
+}
