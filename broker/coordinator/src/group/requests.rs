@@ -109,12 +109,14 @@ pub(super) fn handle(
             consumer_heartbeat(kind, turn, token, command).map_err(Refused::Explained)
         }
         Command::ShareHeartbeat(command) => {
-            share_heartbeat(kind, turn, token, command).map_err(Refused::Explained)
+            share_heartbeat(kind, durable, turn, token, command).map_err(Refused::Explained)
         }
         Command::StreamsHeartbeat(command) => {
             streams_heartbeat(kind, turn, token, command).map_err(Refused::Explained)
         }
-        Command::ShareState(command) => share_state(kind, turn, token, command).map_err(Refused::Code),
+        Command::ShareState(command) => {
+            share_state(kind, durable, turn, token, command).map_err(Refused::Code)
+        }
         Command::OffsetCommit(command) => {
             offsets::commit(kind, durable, turn, token, command).map_err(Refused::Code)
         }
@@ -259,6 +261,7 @@ fn streams_heartbeat(
 
 fn share_heartbeat(
     kind: &mut GroupKind,
+    durable: Option<&DurableGroup>,
     turn: &mut Turn<'_>,
     token: RequestToken,
     command: &ShareHeartbeat,
@@ -266,7 +269,7 @@ fn share_heartbeat(
     match kind {
         GroupKind::Share(share) => share.heartbeat(turn, token, command),
         GroupKind::Classic(classic)
-            if command.member_epoch == JOIN_EPOCH && share::may_replace(classic, turn) =>
+            if command.member_epoch == JOIN_EPOCH && share::may_replace(classic, durable, turn) =>
         {
             let mut share = Box::<LiveShare>::default();
             share.heartbeat(turn, token, command)?;
@@ -279,13 +282,16 @@ fn share_heartbeat(
 
 fn share_state(
     kind: &mut GroupKind,
+    durable: Option<&DurableGroup>,
     turn: &mut Turn<'_>,
     token: RequestToken,
     command: &ShareStateCommand,
 ) -> Result<(), ErrorCode> {
     match kind {
         GroupKind::Share(share) => share.change_state(turn, token, command, false),
-        GroupKind::Classic(classic) if command.change.creates() && share::may_replace(classic, turn) => {
+        GroupKind::Classic(classic)
+            if command.change.creates() && share::may_replace(classic, durable, turn) =>
+        {
             let mut share = Box::<LiveShare>::default();
             share.change_state(turn, token, command, true)?;
             *kind = GroupKind::Share(share);

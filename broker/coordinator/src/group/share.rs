@@ -11,6 +11,7 @@ use uuid::Uuid;
 use super::classic::ClassicGroup;
 use super::command::Reply;
 use super::consumer::not_encoded;
+use super::state::DurableGroup;
 use super::timers::TimerKind;
 use super::turn::{GroupTimers, Turn};
 use crate::consumer_group::{Partitions, Refusal};
@@ -161,9 +162,17 @@ impl LiveShare {
     }
 }
 
-/// Whether a share group may take the id of this group: it never had members, and no offsets are being committed to it.
-pub(super) fn may_replace(classic: &ClassicGroup, turn: &Turn<'_>) -> bool {
-    classic.is_bare() && classic.protocol_type.is_none() && turn.in_flight().partitions().next().is_none()
+/// Whether a share group may take the id of this group: it never had members, it has no offsets, and none are being committed to it.
+/// As in Kafka, a group that only stores offsets is a classic group, and keeps its id.
+pub(super) fn may_replace(classic: &ClassicGroup, durable: Option<&DurableGroup>, turn: &Turn<'_>) -> bool {
+    let in_flight = turn.in_flight();
+    classic.is_bare()
+        && classic.protocol_type.is_none()
+        && in_flight.partitions().next().is_none()
+        && durable.is_none_or(|durable| {
+            let is_logged = durable.metadata.is_some() && !in_flight.has_deletion();
+            !is_logged && durable.offsets.is_empty() && durable.pending.is_empty()
+        })
 }
 
 /// A group that is of another type, or is not there.

@@ -338,3 +338,32 @@ fn of_a_known_offset_one_transaction_at_a_time_needs_no_memory() {
     h.marker(8, false);
     assert_eq!((h.fetched("g")[0].2, h.machine.durable().memory_bytes()), (3, known));
 }
+
+#[test]
+fn a_share_group_cannot_take_the_id_of_a_group_that_only_stores_offsets() {
+    use crate::share_group::{ShareHeartbeat, ShareStateChange, ShareStateCommand};
+
+    let join = |h: &mut Harness| {
+        let heartbeat = ShareHeartbeat {
+            group_id: text("g"),
+            member_id: text("a"),
+            member_epoch: 0,
+            rack_id: None,
+            topics: Some(vec![text("t")]),
+            client_id: text("client"),
+            client_host: text("/127.0.0.1"),
+        };
+        match h.call(Command::ShareHeartbeat(Box::new(heartbeat))) {
+            Reply::ShareHeartbeat(reply) => reply.error,
+            other => panic!("{other:?}"),
+        }
+    };
+    let mut h = super::consumer::harness(1);
+    h.commit_simple("g", &[("t", 0, 1)]);
+    assert_eq!(join(&mut h), ErrorCode::GroupIdNotFound);
+    let change = ShareStateChange::Initialized { partitions: super::consumer::of_t([0]), create: true };
+    let command = ShareStateCommand { group_id: text("g"), must_be_empty: true, change };
+    assert_eq!(h.call(Command::ShareState(Box::new(command))), Reply::ShareState(ErrorCode::GroupIdNotFound));
+    assert_eq!(h.commit_simple("g", &[("t", 0, 2)]), [ErrorCode::None]);
+    assert_eq!((h.delete("g"), join(&mut h)), (ErrorCode::None, ErrorCode::None));
+}
