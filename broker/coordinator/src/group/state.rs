@@ -82,7 +82,7 @@ pub struct GroupMetadata {
 }
 
 /// A group as the log has it. Each kind has records with keys of its own, and this keeps them apart as the log does. Usually there is one
-/// kind. But if a deletion fails after a group of another kind has taken the id, the log has both.
+/// kind. Two are there for a moment while the records of a change of kind are applied, and a log from elsewhere may keep both.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DurableGroup {
     /// None: only offsets, or a group of another kind.
