@@ -125,6 +125,13 @@ impl BrokerContext {
         node_in(&self.image.current(), id, listener)
     }
 
+    /// How clients of a listener reach the leaders that a response names: each once, ordered by id.
+    pub fn endpoints(&self, mut leaders: Vec<i32>, listener: &str) -> impl Iterator<Item = NodeAddress> {
+        leaders.sort_unstable();
+        leaders.dedup();
+        leaders.into_iter().filter_map(move |id| self.node(id, listener))
+    }
+
     /// Whether clients of a listener can be sent to a broker. What an answer names without its address leads them nowhere.
     pub fn is_reached(&self, id: i32, listener: &str) -> bool {
         self.node(id, listener).is_some()

@@ -232,11 +232,8 @@ fn respond(context: &BrokerContext, call: &Call, answer: FetchAnswer, is_followe
         }
     }
     if call.version >= ENDPOINTS_FROM && !leaders.is_empty() {
-        leaders.sort_unstable();
-        leaders.dedup();
-        response.node_endpoints = leaders
-            .into_iter()
-            .filter_map(|id| context.node(id, &call.listener))
+        response.node_endpoints = context
+            .endpoints(leaders, &call.listener)
             .map(|node| NodeEndpoint {
                 node_id: node.id,
                 host: node.host,

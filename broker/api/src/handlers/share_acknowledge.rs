@@ -107,10 +107,8 @@ fn respond(
     }
     let topics = topics.into_iter();
     response.responses = topics.map(|(topic_id, partitions)| TopicData { topic_id, partitions }).collect();
-    leaders.sort_unstable();
-    leaders.dedup();
-    let nodes = leaders.into_iter().filter_map(|id| context.node(id, listener));
-    response.node_endpoints = nodes
+    response.node_endpoints = context
+        .endpoints(leaders, listener)
         .map(|node| NodeEndpoint {
             node_id: node.id,
             host: node.host,

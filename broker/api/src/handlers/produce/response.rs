@@ -126,20 +126,20 @@ pub(super) fn add_endpoints(context: &BrokerContext, call: &Call, response: &mut
     if call.version < LEADER_HINT_FROM {
         return;
     }
-    let mut leaders: Vec<i32> = response
+    let leaders: Vec<i32> = response
         .responses
         .iter()
         .flat_map(|topic| &topic.partition_responses)
         .map(|partition| partition.current_leader.leader_id)
         .filter(|leader| *leader >= 0)
         .collect();
-    leaders.sort_unstable();
-    leaders.dedup();
-    response.node_endpoints = leaders
-        .into_iter()
-        .filter_map(|node_id| {
-            let node = context.node(node_id, &call.listener)?;
-            Some(NodeEndpoint { node_id, host: node.host, port: node.port, rack: node.rack.map(Text::from) })
+    response.node_endpoints = context
+        .endpoints(leaders, &call.listener)
+        .map(|node| NodeEndpoint {
+            node_id: node.id,
+            host: node.host,
+            port: node.port,
+            rack: node.rack.map(Text::from),
         })
         .collect();
     // A leader that this listener does not lead to is of no use to the client.
