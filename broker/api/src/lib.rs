@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`network`] | listeners, connections, frames |
 //! | [`handlers`] | one file for each Kafka API, and the table that finds it |
+//! | [`operations`] | rules of administrative operations, shared with the admin plane |
 //! | [`rights`] | which right each API needs |
 //! | [`context`] | what handlers use of the broker |
 //! | [`identity`], [`relay`] | clients that use HTTP, and Kafka requests in their name |
@@ -29,6 +30,7 @@ pub mod identity;
 pub mod loggers;
 pub mod metrics;
 pub mod network;
+pub mod operations;
 pub mod options;
 pub mod own_configs;
 pub mod quotas;

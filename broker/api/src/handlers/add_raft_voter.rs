@@ -10,10 +10,11 @@ use ottla_wire::messages::add_raft_voter_request::Listener;
 use ottla_wire::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 use ottla_wire::text::Text;
 
-use super::authorization::{Operation, REFUSED};
-use super::forward::{code_of, patience};
+use super::authorization::REFUSED;
+use super::forward::patience;
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
+use crate::operations::{controller, permissions};
 
 pub(super) fn handle(
     dispatcher: &Dispatcher,
@@ -22,7 +23,7 @@ pub(super) fn handle(
     request: AddRaftVoterRequest,
 ) -> Answer {
     let context = Arc::clone(&dispatcher.context);
-    if let Err(code) = context.access(&call).cluster(Operation::Alter) {
+    if let Err(code) = context.access(&call).cluster(permissions::CHANGE_QUORUM) {
         return call.ready(&AddRaftVoterResponse {
             error_code: code.code(),
             error_message: Some(REFUSED.into()),
@@ -95,16 +96,6 @@ pub(super) async fn change_quorum(
     change: proto::change_quorum_request::Change,
     timeout_ms: i32,
 ) -> Result<(), (ErrorCode, String)> {
-    let patience = patience(timeout_ms);
-    let request = proto::ChangeQuorumRequest {
-        cluster_id: context.image.current().cluster_id().to_owned(),
-        timeout_ms: i64::try_from(patience.as_millis()).unwrap_or(i64::MAX),
-        change: Some(change),
-    };
-    let reply = context.controller.change_quorum(request, patience).await;
-    let reply = reply.map_err(|error| (ErrorCode::RequestTimedOut, error.to_string()))?;
-    match reply.failure {
-        Some(failure) if failure.error_code != 0 => Err((code_of(failure.error_code), failure.message)),
-        _ => Ok(()),
-    }
+    controller::change_quorum(&context.controller, &context.image, change, patience(timeout_ms)).await?;
+    Ok(())
 }

@@ -10,10 +10,11 @@ use ottla_wire::messages::alter_client_quotas_response::{Entity, Entry};
 use ottla_wire::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
 use ottla_wire::text::Text;
 
-use super::authorization::{Operation, REFUSED};
+use super::authorization::REFUSED;
 use super::forward::{REQUEST_TIMEOUT, code_of, message_of, submit};
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
+use crate::operations::permissions;
 
 pub(super) fn handle(
     dispatcher: &Dispatcher,
@@ -22,7 +23,7 @@ pub(super) fn handle(
     request: AlterClientQuotasRequest,
 ) -> Answer {
     let context = Arc::clone(&dispatcher.context);
-    if let Err(code) = context.access(&call).cluster(Operation::AlterConfigs) {
+    if let Err(code) = context.access(&call).cluster(permissions::ALTER_QUOTAS) {
         return call.ready(&refuse_all(&request, code, REFUSED));
     }
     let at = call.clone();

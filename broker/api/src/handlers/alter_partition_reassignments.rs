@@ -8,10 +8,11 @@ use ottla_wire::messages::alter_partition_reassignments_response::{Partition, Re
 use ottla_wire::messages::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
 use ottla_wire::text::Text;
 
-use super::authorization::{Operation, REFUSED};
+use super::authorization::REFUSED;
 use super::forward::{check_flat, message_of, number_of, patience, submit};
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
+use crate::operations::permissions;
 
 /// From this version on a request may hold the number of replicas fixed (KIP-860).
 const FACTOR_FROM: i16 = 1;
@@ -24,7 +25,7 @@ pub(super) fn handle(
 ) -> Answer {
     let context = Arc::clone(&dispatcher.context);
     let version = call.version;
-    if let Err(code) = context.access(&call).cluster(Operation::Alter) {
+    if let Err(code) = context.access(&call).cluster(permissions::ALTER_REASSIGNMENTS) {
         let mut response = AlterPartitionReassignmentsResponse::default();
         refuse(&mut response, code, REFUSED);
         return call.ready(&response);

@@ -13,10 +13,11 @@ use ottla_wire::messages::alter_user_scram_credentials_response::Result as Alter
 use ottla_wire::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
 use ottla_wire::text::Text;
 
-use super::authorization::{Operation, REFUSED};
+use super::authorization::REFUSED;
 use super::forward::{REQUEST_TIMEOUT, code_of, message_of, submit};
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
+use crate::operations::permissions;
 
 pub(super) fn handle(
     dispatcher: &Dispatcher,
@@ -25,7 +26,7 @@ pub(super) fn handle(
     request: AlterUserScramCredentialsRequest,
 ) -> Answer {
     let context = Arc::clone(&dispatcher.context);
-    if let Err(code) = context.access(&call).cluster(Operation::Alter) {
+    if let Err(code) = context.access(&call).cluster(permissions::ALTER_USERS) {
         return call.ready(&refuse_all(&users(&request), code, REFUSED));
     }
     let at = call.clone();

@@ -15,11 +15,12 @@ use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::Message;
 use ottla_wire::text::Text;
 
-use super::authorization::{Access, Operation, Permitted, REFUSED};
+use super::authorization::{Access, Permitted, REFUSED};
 use super::forward::{Requester, check_resources, code_of, submit_in_turn};
 use super::{Answer, Call, Dispatcher};
 use crate::context::BrokerContext;
 use crate::loggers;
+use crate::operations::permissions;
 use crate::quotas::{changes, tell_later};
 
 /// The requests name no timeout; this is the broker's `request.timeout.ms`.
@@ -183,13 +184,9 @@ fn repeated(alterations: &[Alteration]) -> BTreeSet<(i8, &Text)> {
 /// Whether the client may make these changes.
 fn check_rights(access: &Access, alteration: &Alteration) -> Permitted {
     let (kind, name) = key(alteration);
-    access.config(Operation::AlterConfigs, kind, name)?;
-    if i32::from(kind) != i32::from(ResourceType::Group) {
-        return Ok(());
-    }
-    let mut values =
-        alteration.changes.iter().filter_map(|change| Some((&change.name, change.value.as_ref()?)));
-    values.try_for_each(|(setting, value)| access.group_setting(name, setting, value))
+    let values =
+        alteration.changes.iter().filter_map(|change| Some((&*change.name, change.value.as_deref()?)));
+    permissions::alter_configs(access, kind, name, values)
 }
 
 /// Alters resources; one outcome for each, in their order.

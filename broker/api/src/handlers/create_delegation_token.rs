@@ -5,15 +5,14 @@ use std::sync::Arc;
 
 use ottla_metadata::credentials::Principal as Owner;
 use ottla_proto::controller as proto;
-use ottla_proto::metadata as records;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{CreateDelegationTokenRequest, CreateDelegationTokenResponse};
 use ottla_wire::text::Text;
 
-use super::authorization::Operation;
-use super::delegation_tokens::{carry_out, check_offered, requester, requester_of};
+use super::delegation_tokens::{carry_out, tokens};
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
+use crate::operations::tokens::owner as owner_of;
 
 /// The only type of principals that tokens are for.
 const USER: &str = "User";
@@ -30,7 +29,7 @@ pub(super) fn handle(
             kind: request.owner_principal_type.as_deref().unwrap_or_default().to_owned(),
             name: name.to_string(),
         },
-        _ => requester(&call),
+        _ => owner_of(&call.principal),
     };
     if let Err(code) = check(&context, &call, &request, &owner) {
         return call.ready(&answer(&call, &owner, Err(code)));
@@ -48,10 +47,7 @@ fn check(
     request: &CreateDelegationTokenRequest,
     owner: &Owner,
 ) -> Result<(), ErrorCode> {
-    check_offered(context, call)?;
-    if *owner != requester(call) {
-        context.access(call).user(Operation::CreateTokens, &owner.to_string())?;
-    }
+    tokens(context, call)?.check_owner(&context.access(call), owner)?;
     if request.renewers.iter().any(|renewer| *renewer.principal_type != *USER) {
         return Err(ErrorCode::InvalidPrincipalType);
     }
@@ -67,30 +63,24 @@ async fn create(
     request: &CreateDelegationTokenRequest,
     owner: &Owner,
 ) -> Result<Created, ErrorCode> {
-    let secret = check_offered(context, call)?;
-    let token_id = ottla_security::tokens::new_id();
-    let command = proto::CreateDelegationToken {
-        token_id: token_id.clone(),
-        owner: Some(owner.to_proto()),
-        requester: Some(requester_of(call)),
-        renewers: request
-            .renewers
-            .iter()
-            .map(|renewer| records::Principal {
-                r#type: renewer.principal_type.to_string(),
-                name: renewer.principal_name.to_string(),
-            })
-            .collect(),
-        lifetime_ms: request.max_lifetime_ms,
-        now_ms: BrokerContext::now_ms(),
-    };
+    let tokens = tokens(context, call)?;
+    let renewers: Vec<Owner> = request
+        .renewers
+        .iter()
+        .map(|renewer| Owner {
+            kind: renewer.principal_type.to_string(),
+            name: renewer.principal_name.to_string(),
+        })
+        .collect();
+    let command = tokens.create(owner, &renewers, request.max_lifetime_ms);
+    let token_id = command.token_id.clone();
     let reply = carry_out(context, call, command).await?;
-    let hmac = secret.hmac(&token_id);
+    let hmac = tokens.hmac(&token_id);
     Ok((token_id, hmac, reply))
 }
 
 fn answer(call: &Call, owner: &Owner, created: Result<Created, ErrorCode>) -> CreateDelegationTokenResponse {
-    let requester = requester(call);
+    let requester = owner_of(&call.principal);
     let mut response = CreateDelegationTokenResponse {
         principal_type: Text::from(owner.kind.as_str()),
         principal_name: Text::from(owner.name.as_str()),

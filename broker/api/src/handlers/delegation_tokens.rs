@@ -1,42 +1,19 @@
-//! Shared code of the four APIs of delegation tokens (KIP-48): who can use them, and the names of principals in requests.
+//! Shared code of the four APIs of delegation tokens (KIP-48). [`crate::operations::tokens`] has the rules.
 
 use ottla_link::Question;
 use ottla_link::log_limit::LogLimit;
-use ottla_metadata::credentials::Principal as Owner;
 use ottla_proto::controller as proto;
-use ottla_proto::metadata as records;
-use ottla_security::{Principal, TokenSecret};
 use ottla_wire::error_code::ErrorCode;
 
 use super::Call;
 use super::forward::{REQUEST_TIMEOUT, Requester, submit_in_turn};
 use crate::context::BrokerContext;
+use crate::operations::tokens::{NoTokens, Tokens};
 use crate::quotas::changes;
 
-/// Who came by a token gets no further ones, and nobody does who has not said who it is; without a secret there are none.
-pub(super) fn check_offered<'a>(
-    context: &'a BrokerContext,
-    call: &Call,
-) -> Result<&'a TokenSecret, ErrorCode> {
-    if call.principal.by_token || *call.principal == Principal::anonymous() {
-        return Err(ErrorCode::DelegationTokenRequestNotAllowed);
-    }
-    context.token_secret.as_ref().ok_or(ErrorCode::DelegationTokenAuthDisabled)
-}
-
-/// The sender of a request, in the form that the metadata use for principals.
-pub(super) fn requester(call: &Call) -> Owner {
-    Owner { kind: call.principal.principal_type.to_string(), name: call.principal.name.to_string() }
-}
-
-/// As [`requester`], for a command.
-pub(super) fn requester_of(call: &Call) -> records::Principal {
-    requester(call).to_proto()
-}
-
-/// The id of the token with an HMAC; empty: there is none, as the controller will say.
-pub(super) fn token_of(context: &BrokerContext, secret: &TokenSecret, hmac: &[u8]) -> String {
-    secret.find(hmac, &context.image.current()).unwrap_or_default()
+/// The tokens, if the sender of a request may work with them.
+pub(super) fn tokens<'a>(context: &'a BrokerContext, call: &Call) -> Result<Tokens<'a>, ErrorCode> {
+    Tokens::for_caller(&call.principal, context.token_secret.as_ref()).map_err(NoTokens::code)
 }
 
 /// Has a command carried out; its reply, or the code of its refusal.

@@ -10,11 +10,10 @@ use ottla_wire::messages::delete_acls_response::{FilterResult, MatchingAcl};
 use ottla_wire::messages::{DeleteAclsRequest, DeleteAclsResponse};
 use ottla_wire::text::Text;
 
-use super::authorization::{Operation, REFUSED};
-use super::describe_acls::NO_AUTHORIZER;
 use super::forward::{REQUEST_TIMEOUT, code_of, message_of, submit};
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
+use crate::operations::permissions;
 
 pub(super) fn handle(
     dispatcher: &Dispatcher,
@@ -24,11 +23,9 @@ pub(super) fn handle(
 ) -> Answer {
     let context = Arc::clone(&dispatcher.context);
     let count = request.filters.len();
-    if let Err(code) = context.access(&call).cluster(Operation::Alter) {
-        return call.ready(&refuse_all(count, code, REFUSED));
-    }
-    if context.authorizer.is_none() {
-        return call.ready(&refuse_all(count, ErrorCode::SecurityDisabled, NO_AUTHORIZER));
+    if let Err(error) = permissions::alter_acls(&context.access(&call), context.authorizer.as_deref()) {
+        let (code, message): (ErrorCode, String) = error.into();
+        return call.ready(&refuse_all(count, code, &message));
     }
     let at = call.clone();
     call.exclusive(async move { delete(&context, &at, request).await })

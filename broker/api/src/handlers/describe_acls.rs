@@ -10,12 +10,9 @@ use ottla_wire::messages::describe_acls_response::{Acl as Rule, Resource};
 use ottla_wire::messages::{DescribeAclsRequest, DescribeAclsResponse};
 use ottla_wire::text::Text;
 
-use super::authorization::{Operation, REFUSED};
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
-
-/// What a client is told that asks for rules where nobody looks at rules.
-pub(super) const NO_AUTHORIZER: &str = "No Authorizer is configured.";
+use crate::operations::permissions;
 
 pub(super) fn handle(
     dispatcher: &Dispatcher,
@@ -39,11 +36,7 @@ fn describe(
     call: &Call,
     request: DescribeAclsRequest,
 ) -> Result<Vec<Resource>, (ErrorCode, String)> {
-    let refuse = |code| (code, REFUSED.to_owned());
-    context.access(call).cluster(Operation::Describe).map_err(refuse)?;
-    if context.authorizer.is_none() {
-        return Err((ErrorCode::SecurityDisabled, NO_AUTHORIZER.to_owned()));
-    }
+    permissions::describe_acls(&context.access(call), context.authorizer.as_deref())?;
     let filter = acl_filter(&proto::AclFilter {
         resource_type: request.resource_type_filter.into(),
         resource_name: request.resource_name_filter.map(|name| name.to_string()),

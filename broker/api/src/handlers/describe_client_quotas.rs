@@ -6,8 +6,9 @@ use ottla_wire::messages::describe_client_quotas_response::{Entity, Entry, Value
 use ottla_wire::messages::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
 use ottla_wire::text::Text;
 
-use super::authorization::{Operation, REFUSED};
+use super::authorization::REFUSED;
 use super::{Answer, Call, Client, Dispatcher};
+use crate::operations::permissions;
 
 pub(super) fn handle(
     dispatcher: &Dispatcher,
@@ -16,7 +17,7 @@ pub(super) fn handle(
     request: DescribeClientQuotasRequest,
 ) -> Answer {
     let context = &dispatcher.context;
-    let permitted = context.access(&call).cluster(Operation::DescribeConfigs);
+    let permitted = context.access(&call).cluster(permissions::DESCRIBE_QUOTAS);
     let described = permitted
         .map_err(|code| Refusal::new(code, REFUSED))
         .and_then(|()| describe(&context.image.current(), &request));

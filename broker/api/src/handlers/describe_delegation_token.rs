@@ -4,16 +4,15 @@
 use std::collections::HashSet;
 
 use ottla_metadata::credentials::{DelegationToken, Principal as Owner};
-use ottla_metadata::decide::describe_delegation_tokens;
-use ottla_security::TokenSecret;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::describe_delegation_token_response::{Renewer, Token};
 use ottla_wire::messages::{DescribeDelegationTokenRequest, DescribeDelegationTokenResponse};
 use ottla_wire::text::Text;
 
-use super::delegation_tokens::{check_offered, requester};
+use super::delegation_tokens::tokens;
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
+use crate::operations::tokens::Tokens;
 
 pub(super) fn handle(
     dispatcher: &Dispatcher,
@@ -33,7 +32,7 @@ fn describe(
     call: &Call,
     request: DescribeDelegationTokenRequest,
 ) -> Result<Vec<Token>, ErrorCode> {
-    let secret = check_offered(context, call)?;
+    let tokens = tokens(context, call)?;
     let owners: Option<HashSet<Owner>> = request.owners.map(|owners| {
         let owner = |owner: ottla_wire::messages::describe_delegation_token_request::Owner| Owner {
             kind: owner.principal_type.to_string(),
@@ -41,20 +40,11 @@ fn describe(
         };
         owners.into_iter().map(owner).collect()
     });
-    let (access, asker) = (context.access(call), requester(call));
-    let is_shown = |token: &DelegationToken| {
-        // Kafka counts the tokens that somebody may renew among those of that owner.
-        let is_asked_for =
-            owners.as_ref().is_none_or(|owners| token.managers().any(|one| owners.contains(one)));
-        is_asked_for
-            && (token.may_be_managed_by(&asker) || access.sees_token(&token.id, &token.owner.to_string()))
-    };
-    let image = context.image.current();
-    let shown = describe_delegation_tokens(&image, None, BrokerContext::now_ms(), is_shown);
-    Ok(shown.map(|token| to_answer(token, secret)).collect())
+    let (access, image) = (context.access(call), context.image.current());
+    Ok(tokens.describe(&image, &access, owners.as_ref()).map(|token| to_answer(token, &tokens)).collect())
 }
 
-fn to_answer(token: &DelegationToken, secret: &TokenSecret) -> Token {
+fn to_answer(token: &DelegationToken, tokens: &Tokens<'_>) -> Token {
     let renewer = |renewer: &Owner| Renewer {
         principal_type: Text::from(renewer.kind.as_str()),
         principal_name: Text::from(renewer.name.as_str()),
@@ -68,7 +58,7 @@ fn to_answer(token: &DelegationToken, secret: &TokenSecret) -> Token {
         expiry_timestamp: token.expiry_ms,
         max_timestamp: token.max_ms,
         token_id: Text::from(token.id.as_str()),
-        hmac: secret.hmac(&token.id),
+        hmac: tokens.hmac(&token.id),
         renewers: token.renewers.iter().map(renewer).collect(),
     }
 }

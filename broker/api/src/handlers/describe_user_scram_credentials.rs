@@ -6,8 +6,9 @@ use ottla_wire::messages::describe_user_scram_credentials_response::{CredentialI
 use ottla_wire::messages::{DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
 use ottla_wire::text::Text;
 
-use super::authorization::{Operation, REFUSED};
+use super::authorization::REFUSED;
 use super::{Answer, Call, Client, Dispatcher};
+use crate::operations::permissions;
 
 pub(super) fn handle(
     dispatcher: &Dispatcher,
@@ -16,7 +17,7 @@ pub(super) fn handle(
     request: DescribeUserScramCredentialsRequest,
 ) -> Answer {
     let context = &dispatcher.context;
-    if let Err(code) = context.access(&call).cluster(Operation::Describe) {
+    if let Err(code) = context.access(&call).cluster(permissions::DESCRIBE_USERS) {
         return call.ready(&DescribeUserScramCredentialsResponse {
             error_code: code.code(),
             error_message: Some(REFUSED.into()),

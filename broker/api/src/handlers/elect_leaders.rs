@@ -8,10 +8,11 @@ use ottla_wire::messages::elect_leaders_response::{PartitionResult, ReplicaElect
 use ottla_wire::messages::{ElectLeadersRequest, ElectLeadersResponse};
 use ottla_wire::text::Text;
 
-use super::authorization::{Operation, REFUSED};
+use super::authorization::REFUSED;
 use super::forward::{check_flat, message_of, number_of, patience, submit};
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
+use crate::operations::permissions;
 
 /// The types of elections.
 const PREFERRED: i8 = 0;
@@ -24,7 +25,7 @@ pub(super) fn handle(
     request: ElectLeadersRequest,
 ) -> Answer {
     let context = Arc::clone(&dispatcher.context);
-    if let Err(code) = context.access(&call).cluster(Operation::Alter) {
+    if let Err(code) = context.access(&call).cluster(permissions::ELECT_LEADERS) {
         return call.ready(&refused(&request, code, REFUSED));
     }
     call.exclusive(async move { elect(&context, request).await })

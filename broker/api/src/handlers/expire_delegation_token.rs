@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use ottla_proto::controller as proto;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{ExpireDelegationTokenRequest, ExpireDelegationTokenResponse};
 
-use super::delegation_tokens::{carry_out, check_offered, requester_of, token_of};
+use super::delegation_tokens::{carry_out, tokens};
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
 
@@ -33,13 +32,8 @@ async fn expire(
     call: &Call,
     request: &ExpireDelegationTokenRequest,
 ) -> Result<i64, ErrorCode> {
-    let secret = check_offered(context, call)?;
-    let command = proto::ExpireDelegationToken {
-        token_id: token_of(context, secret, &request.hmac),
-        requester: Some(requester_of(call)),
-        expiry_period_ms: request.expiry_time_period_ms,
-        now_ms: BrokerContext::now_ms(),
-    };
+    let command =
+        tokens(context, call)?.expire(&context.image.current(), &request.hmac, request.expiry_time_period_ms);
     let reply = carry_out(context, call, command).await?;
     Ok(reply.expiry_ms)
 }

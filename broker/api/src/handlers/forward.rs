@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_link::{Decided, Question, SubmitError};
+use ottla_link::Question;
 use ottla_metadata::decide::{self, ITEMS_MAX};
 use ottla_security::turns::{Asker, Turn, Turns};
 use ottla_wire::error_code::ErrorCode;
@@ -11,6 +11,9 @@ use tokio::time::Instant;
 
 use super::Call;
 use crate::context::BrokerContext;
+use crate::operations::OperationError;
+use crate::operations::controller::await_image;
+pub(super) use crate::operations::controller::code_of;
 
 /// A client that asks for longer than this is answered sooner all the same.
 const PATIENCE_MAX: Duration = Duration::from_secs(120);
@@ -62,11 +65,6 @@ pub(super) fn check_resources(items: impl ExactSizeIterator<Item = usize>) -> Re
     decide::check_resources(items).map_err(|refusal| (refusal.code, Text::from(refusal.message)))
 }
 
-/// Kafka's error code of a controller's answer.
-pub(super) fn code_of(code: i32) -> ErrorCode {
-    i16::try_from(code).map_or(ErrorCode::UnknownServerError, ErrorCode::from_code)
-}
-
 /// The texts of errors: none where there is no error.
 pub(super) fn message_of(error_code: i32, message: String) -> Option<Text> {
     (error_code != 0).then(|| Text::from(message))
@@ -80,7 +78,7 @@ pub(super) async fn submit<R>(
     patience: Duration,
 ) -> Result<R, (ErrorCode, String)> {
     let decided = context.controller.submit(question, patience).await;
-    await_image(context, decided, patience).await
+    Ok(await_image(&context.image, decided.map_err(OperationError::from)?, patience).await)
 }
 
 /// The client that wants a change.
@@ -123,22 +121,7 @@ pub(super) async fn submit_in_turn<R>(
     let left = patience.saturating_sub(started.elapsed()).max(PATIENCE_MIN);
     let decided = context.controller.submit(question, left).await;
     drop(turn);
-    await_image(context, decided, patience).await
-}
-
-async fn await_image<R>(
-    context: &BrokerContext,
-    decided: Result<Decided<R>, SubmitError>,
-    patience: Duration,
-) -> Result<R, (ErrorCode, String)> {
-    let decided = decided.map_err(|error| match error {
-        SubmitError::Link(error) => (ErrorCode::RequestTimedOut, error.to_string()),
-        SubmitError::Refused(code, message) => (code, message),
-    })?;
-    if decided.index > 0 {
-        context.image.wait_for(decided.index, patience).await;
-    }
-    Ok(decided.reply)
+    Ok(await_image(&context.image, decided.map_err(OperationError::from)?, patience).await)
 }
 
 /// Kafka's number of a controller's error, which is always one of Kafka's.

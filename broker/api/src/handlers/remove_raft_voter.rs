@@ -8,9 +8,10 @@ use ottla_wire::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 use ottla_wire::text::Text;
 
 use super::add_raft_voter::{change_quorum, check_cluster};
-use super::authorization::{Operation, REFUSED};
+use super::authorization::REFUSED;
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
+use crate::operations::permissions;
 
 /// The request names no timeout; this is the broker's `request.timeout.ms`.
 const TIMEOUT_MS: i32 = 30_000;
@@ -22,7 +23,7 @@ pub(super) fn handle(
     request: RemoveRaftVoterRequest,
 ) -> Answer {
     let context = Arc::clone(&dispatcher.context);
-    if let Err(code) = context.access(&call).cluster(Operation::Alter) {
+    if let Err(code) = context.access(&call).cluster(permissions::CHANGE_QUORUM) {
         return call.ready(&RemoveRaftVoterResponse {
             error_code: code.code(),
             error_message: Some(REFUSED.into()),

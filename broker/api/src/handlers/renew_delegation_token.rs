@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use ottla_proto::controller as proto;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{RenewDelegationTokenRequest, RenewDelegationTokenResponse};
 
-use super::delegation_tokens::{carry_out, check_offered, requester_of, token_of};
+use super::delegation_tokens::{carry_out, tokens};
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
 
@@ -33,13 +32,8 @@ async fn renew(
     call: &Call,
     request: &RenewDelegationTokenRequest,
 ) -> Result<i64, ErrorCode> {
-    let secret = check_offered(context, call)?;
-    let command = proto::RenewDelegationToken {
-        token_id: token_of(context, secret, &request.hmac),
-        requester: Some(requester_of(call)),
-        renew_period_ms: request.renew_period_ms,
-        now_ms: BrokerContext::now_ms(),
-    };
+    let command =
+        tokens(context, call)?.renew(&context.image.current(), &request.hmac, request.renew_period_ms);
     let reply = carry_out(context, call, command).await?;
     Ok(reply.expiry_ms)
 }

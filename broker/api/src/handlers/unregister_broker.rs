@@ -7,9 +7,10 @@ use ottla_proto::controller as proto;
 use ottla_wire::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use ottla_wire::text::Text;
 
-use super::authorization::{Operation, REFUSED};
+use super::authorization::REFUSED;
 use super::forward::submit;
 use super::{Answer, Call, Client, Dispatcher};
+use crate::operations::permissions;
 
 /// The request names no timeout; this is the broker's `request.timeout.ms`.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -21,7 +22,7 @@ pub(super) fn handle(
     request: UnregisterBrokerRequest,
 ) -> Answer {
     let context = Arc::clone(&dispatcher.context);
-    if let Err(code) = context.access(&call).cluster(Operation::Alter) {
+    if let Err(code) = context.access(&call).cluster(permissions::UNREGISTER_BROKER) {
         return call.ready(&UnregisterBrokerResponse {
             error_code: code.code(),
             error_message: Some(REFUSED.into()),

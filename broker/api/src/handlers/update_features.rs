@@ -10,18 +10,16 @@ use ottla_wire::messages::update_features_response::Result as Updated;
 use ottla_wire::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use ottla_wire::text::Text;
 
-use super::authorization::{Operation, REFUSED};
-use super::forward::{code_of, patience, submit};
+use super::authorization::REFUSED;
+use super::forward::{patience, submit};
 use super::{Answer, Call, Client, Dispatcher};
 use crate::context::BrokerContext;
+use crate::operations::{controller, permissions};
 
 /// From this version on the request says how a level may change, and not only whether it may sink.
 const UPGRADE_TYPE_FROM: i16 = 1;
 /// From this version on there is one outcome for all.
 const ONE_OUTCOME_FROM: i16 = 2;
-
-const UPGRADE: i32 = 1;
-const SAFE_DOWNGRADE: i32 = 2;
 
 pub(super) fn handle(
     dispatcher: &Dispatcher,
@@ -31,7 +29,7 @@ pub(super) fn handle(
 ) -> Answer {
     let context = Arc::clone(&dispatcher.context);
     let version = call.version;
-    if let Err(code) = context.access(&call).cluster(Operation::Alter) {
+    if let Err(code) = context.access(&call).cluster(permissions::UPDATE_FEATURES) {
         let mut response = UpdateFeaturesResponse::default();
         refuse(&mut response, code, REFUSED.to_owned());
         return call.ready(&response);
@@ -50,8 +48,8 @@ async fn update(
         ..proto::UpdateFeatures::default()
     };
     let outcome = submit(context, command, patience(request.timeout_ms)).await.and_then(|reply| {
-        let failed = reply.features.into_iter().find(|feature| feature.error_code != 0);
-        failed.map_or(Ok(()), |failed| Err((code_of(failed.error_code), failed.message)))
+        let mut features = reply.features.into_iter();
+        Ok(features.try_for_each(|feature| controller::outcome(feature.error_code, feature.message))?)
     });
     let mut response = UpdateFeaturesResponse::default();
     match outcome {
@@ -76,8 +74,7 @@ fn refuse(response: &mut UpdateFeaturesResponse, code: ErrorCode, message: Strin
 fn to_command(version: i16, update: &FeatureUpdate) -> proto::FeatureUpdate {
     let upgrade_type = match version {
         UPGRADE_TYPE_FROM.. => i32::from(update.upgrade_type),
-        _ if update.allow_downgrade => SAFE_DOWNGRADE,
-        _ => UPGRADE,
+        _ => controller::upgrade_type(update.allow_downgrade),
     };
     proto::FeatureUpdate {
         name: update.feature.to_string(),
