@@ -2,6 +2,7 @@
 //!
 //! | module | contents |
 //! |---|---|
+//! | `operations` | what administrators can do, as plain functions; the next two call them |
 //! | [`grpc`] | the gRPC services for the `ottla` command |
 //! | [`console`] | the web console and its JSON API |
 //! | [`http`] | the HTTP ports and their login; metrics and health checks |
@@ -11,5 +12,6 @@
 pub mod console;
 pub mod grpc;
 pub mod http;
+mod operations;
 pub mod registry;
 mod work_threads;

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::State;
-use ottla_api::handlers::authorization::Operation;
+use ottla_api::operations::permissions;
 use ottla_proto::admin as proto;
-use ottla_proto::admin::admin_server::Admin;
 use ottla_wire::error_code::ErrorCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -17,6 +16,7 @@ use super::answer::{Answer, ApiError, Json};
 use super::login::Caller;
 use super::parameters::Parameters;
 use super::{Console, body};
+use crate::operations::acls;
 
 /// Operations in one request: more than there are. Each of them repeats the rest of the body.
 const OPERATIONS_MAX: usize = 16;
@@ -42,8 +42,7 @@ pub(super) async fn list(
 ) -> Answer {
     let page = parameters.page()?;
     let search = parameters.search();
-    let request = caller.request(proto::ListAclsRequest { filter: None });
-    let mut acls = console.admin.list_acls(request).await?.into_inner().acls;
+    let mut acls = acls::list(&console.node, &caller.requester(), proto::AclFilter::default()).await?;
     let has_text = |acl: &proto::Acl| {
         [&acl.principal, &acl.host, &acl.resource_name]
             .iter()
@@ -52,7 +51,7 @@ pub(super) async fn list(
     acls.retain(|acl| search.is_empty() || has_text(acl));
     let (acls, page) = page.cut(acls);
     let acls: Vec<Value> = acls.iter().map(shown).collect();
-    let may_alter = caller.access(&console).has_cluster(Operation::Alter);
+    let may_alter = caller.access(&console).has_cluster(permissions::ALTER_ACLS);
     Ok(Json(json!({ "acls": acls, "page": page, "may_alter": may_alter })))
 }
 
@@ -79,7 +78,7 @@ pub(super) async fn add(
     let acls: Vec<_> =
         operations.into_iter().map(|operation| proto::Acl { operation, ..shared.clone() }).collect();
     let added: Value = acls.iter().map(shown).collect();
-    console.admin.create_acls(caller.request(proto::CreateAclsRequest { acls })).await?;
+    acls::create(&console.node, &caller.requester(), acls).await?;
     Ok(Json(json!({ "acls": added })))
 }
 
@@ -94,7 +93,7 @@ pub(super) async fn remove(
         None => Err(ApiError::invalid(format!("\"{name}\" is missing"))),
     };
     parameters.word("pattern", &["literal", "prefixed"])?;
-    let filter = Some(proto::AclFilter {
+    let filter = proto::AclFilter {
         resource_type: given("resource_type")?,
         resource_name: given("resource_name")?,
         pattern: given("pattern")?,
@@ -102,13 +101,8 @@ pub(super) async fn remove(
         host: given("host")?,
         operation: given("operation")?,
         permission: given("permission")?,
-    });
-    let gone = console
-        .admin
-        .delete_acls(caller.request(proto::DeleteAclsRequest { filter }))
-        .await?
-        .into_inner()
-        .acls;
+    };
+    let gone = acls::delete(&console.node, &caller.requester(), filter).await?;
     if gone.is_empty() {
         return Err(ApiError::not_found(ErrorCode::ResourceNotFound, "this ACL does not exist"));
     }

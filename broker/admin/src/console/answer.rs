@@ -7,9 +7,9 @@ use axum::response::{IntoResponse, Response};
 use ottla_registry::Refusal;
 use ottla_wire::error_code::ErrorCode;
 use serde_json::{Value, json};
-use tonic::{Code, Status};
 
 use super::peers::AskError;
+use crate::operations::{AdminError, Kind, NO_RIGHT_HINT};
 
 /// Bytes of JSON in an answer. The largest ordinary one is a page of messages, with 12 MiB before they are encoded.
 const JSON_BYTES_MAX: usize = 32 << 20;
@@ -180,9 +180,6 @@ impl ApiError {
     }
 }
 
-/// The hint for callers who lack a right. The admin plane uses the same text.
-const NO_RIGHT_HINT: &str = "a super user can add an ACL with 'ottla acl add'";
-
 /// What a right was wanting for, in words.
 fn refused(code: ErrorCode) -> Option<&'static str> {
     match code {
@@ -195,24 +192,19 @@ fn refused(code: ErrorCode) -> Option<&'static str> {
     }
 }
 
-impl From<Status> for ApiError {
-    fn from(status: Status) -> Self {
-        let http = match status.code() {
-            Code::InvalidArgument | Code::OutOfRange => StatusCode::BAD_REQUEST,
-            Code::NotFound => StatusCode::NOT_FOUND,
-            Code::AlreadyExists | Code::FailedPrecondition => StatusCode::CONFLICT,
-            Code::PermissionDenied => StatusCode::FORBIDDEN,
-            Code::Unauthenticated => StatusCode::UNAUTHORIZED,
-            Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
-            Code::Unavailable | Code::DeadlineExceeded => StatusCode::SERVICE_UNAVAILABLE,
-            _ => StatusCode::INTERNAL_SERVER_ERROR,
+impl From<AdminError> for ApiError {
+    fn from(error: AdminError) -> Self {
+        let status = match error.kind {
+            Kind::InvalidArgument => StatusCode::BAD_REQUEST,
+            Kind::NotFound => StatusCode::NOT_FOUND,
+            Kind::AlreadyExists | Kind::FailedPrecondition => StatusCode::CONFLICT,
+            Kind::PermissionDenied => StatusCode::FORBIDDEN,
+            Kind::Unauthenticated => StatusCode::UNAUTHORIZED,
+            Kind::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+            Kind::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
         };
-        let text = |key| status.metadata().get(key).and_then(|value| value.to_str().ok()).unwrap_or_default();
-        let named = text("ottla-error-code");
-        let code = (-1..200).map(ErrorCode::from_code).find(|code| code.name() == named);
-        let code = code.unwrap_or(ErrorCode::UnknownServerError);
-        let message = refused(code).unwrap_or(status.message()).to_owned();
-        Self { status: http, code: code.name(), message, hint: text("ottla-hint").to_owned() }
+        let message = refused(error.code).map_or(error.message, str::to_owned);
+        Self { status, code: error.code.name(), message, hint: error.hint }
     }
 }
 
@@ -254,14 +246,18 @@ mod tests {
 
     #[test]
     fn a_refusal_of_the_admin_plane_keeps_its_code_and_hint() {
-        let mut status = Status::new(Code::NotFound, "topic \"x\" does not exist");
-        status.metadata_mut().insert("ottla-error-code", "UNKNOWN_TOPIC_OR_PARTITION".parse().unwrap());
-        status.metadata_mut().insert("ottla-hint", "look".parse().unwrap());
-        let error = ApiError::from(status);
+        let message = "topic \"x\" does not exist";
+        let error = ApiError::from(AdminError::new(
+            Kind::NotFound,
+            ErrorCode::UnknownTopicOrPartition,
+            message,
+            "look",
+        ));
         assert_eq!(
             (error.status, error.code, &*error.hint),
             (StatusCode::NOT_FOUND, "UNKNOWN_TOPIC_OR_PARTITION", "look")
         );
-        assert_eq!(ApiError::from(Status::permission_denied("no")).status, StatusCode::FORBIDDEN);
+        let denied = AdminError::new(Kind::PermissionDenied, ErrorCode::UnknownServerError, "no", "");
+        assert_eq!(ApiError::from(denied).status, StatusCode::FORBIDDEN);
     }
 }

@@ -8,13 +8,13 @@ use axum::extract::{Path, State};
 use ottla_api::handlers::authorization::Operation;
 use ottla_metadata::image::BrokerId;
 use ottla_proto::admin as proto;
-use ottla_proto::admin::admin_server::Admin;
 use ottla_wire::error_code::ErrorCode;
 use serde_json::{Value, json};
 
 use super::Console;
 use super::answer::{Answer, ApiError, Json};
 use super::login::Caller;
+use crate::operations::quorum;
 
 /// Partitions of each kind of trouble that are named; all are counted.
 const NAMED_MAX: usize = 50;
@@ -29,8 +29,8 @@ pub(super) async fn session(
         "principal": caller.principal.to_string(),
         "signed_in": caller.is_known,
         "login_offered": console.offers_login(),
-        "authorizer": console.admin.authorizer.is_some(),
-        "node_id": console.admin.node_id,
+        "authorizer": console.node.rights.authorizer().is_some(),
+        "node_id": console.node.id,
         "version": env!("CARGO_PKG_VERSION"),
         "is_broker": console.broker.get().is_some(),
         "may": {
@@ -78,7 +78,7 @@ pub(super) async fn cluster(
     let brokers: Vec<Value> = reply.brokers.iter().map(broker).collect();
     Ok(Json(json!({
         "cluster_id": reply.cluster_id,
-        "controller_id": console.admin.controller.leader_id(),
+        "controller_id": console.node.controller.leader_id(),
         "answering_node": reply.answering_node,
         "metadata_index": reply.metadata_index,
         "topics": reply.topics,
@@ -121,8 +121,7 @@ pub(super) async fn quorum(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
 ) -> Answer {
-    let request = caller.request(proto::DescribeQuorumRequest {});
-    let reply = console.admin.describe_quorum(request).await?.into_inner();
+    let reply = quorum::describe(&console.node, &caller.requester()).await?;
     let member = |member: &proto::QuorumMember| {
         json!({
             "node_id": member.node_id,
@@ -153,7 +152,7 @@ pub(super) async fn broker(
     let reply = console.overview().await?;
     let found = reply.brokers.iter().find(|broker| broker.id == id).ok_or_else(unknown)?;
     let mut answer = shown(found);
-    answer["is_controller"] = json!(console.admin.controller.leader_id() == id);
+    answer["is_controller"] = json!(console.node.controller.leader_id() == id);
     let (directories, error) = if caller.access(&console).cluster(Operation::Describe).is_err() {
         (None, Some("to see the disks, you need the Describe permission on the cluster".to_owned()))
     } else {
@@ -168,18 +167,10 @@ pub(super) async fn broker(
 }
 
 impl Console {
-    /// The cluster at the index that is applied: counted once for each, however many look. Where the brokers are is for everybody, as
-    /// in the Kafka protocol; how they are is not.
-    async fn overview(&self) -> Result<Arc<proto::DescribeClusterReply>, ApiError> {
-        self.admin.ready().await?;
-        let index = self.admin.image.current().index().0;
-        let known = self.overview.lock().clone();
-        if let Some(known) = known.filter(|known| known.metadata_index == index) {
-            return Ok(known);
-        }
-        let counted = Arc::new(self.admin.cluster());
-        *self.overview.lock() = Some(Arc::clone(&counted));
-        Ok(counted)
+    /// With the partitions in trouble. Where the brokers are is for everybody, as in the Kafka protocol; how they are is not.
+    async fn overview(&self) -> Result<proto::DescribeClusterReply, ApiError> {
+        self.node.ready().await?;
+        Ok(self.overview.get(&self.node, true).await)
     }
 
     async fn disks(&self, broker: i32) -> Result<Vec<Value>, ApiError> {

@@ -10,11 +10,10 @@ use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use ottla_api::handlers::authorization::{Operation, Resource};
-use ottla_metadata::config::{self, ConfigKind, DescribedConfig};
+use ottla_metadata::config::{self, ConfigKind};
 use ottla_metadata::image::BrokerId;
 use ottla_proto::admin as proto;
 use ottla_proto::admin::ConfigScope;
-use ottla_proto::admin::admin_server::Admin;
 use ottla_proto::metadata::ResourceType;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{DescribeConfigsRequest, describe_configs_request};
@@ -25,7 +24,7 @@ use super::Console;
 use super::answer::{Answer, ApiError, Json};
 use super::login::Caller;
 use super::topic_changes::{CONFIGS_MAX, flag, object, texts};
-use crate::grpc::{source_name, type_name};
+use crate::operations::configs::{self, source_name, type_name};
 
 /// The version that tells types and documentation.
 const DESCRIBE_CONFIGS_VERSION: i16 = 4;
@@ -52,10 +51,9 @@ pub(super) async fn describe(
     let (scope, name) = scope_of(&scope, &name)?;
     let other = BrokerId::named(&name)
         .map(|id| id.0)
-        .filter(|id| scope == ConfigScope::Broker && *id != console.admin.node_id);
-    let request = proto::DescribeConfigsRequest { scope: scope.into(), name: name.clone(), keys: Vec::new() };
+        .filter(|id| scope == ConfigScope::Broker && *id != console.node.id);
     // Asked in any case: it looks at the rights.
-    let mut configs = console.admin.describe_configs(caller.request(request)).await?.into_inner().configs;
+    let mut configs = configs::describe(&console.node, &caller.requester(), scope, &name, &[]).await?;
     let mut answered = true;
     if let Some(id) = other {
         match console.of_broker(id).await? {
@@ -109,18 +107,9 @@ const NO_BROKER: i32 = -1;
 impl Console {
     /// What can be set for all brokers while they run, and what is: properties of a broker that has none of its own.
     fn of_all_brokers(&self) -> Vec<proto::Config> {
-        let image = self.admin.image.current();
+        let image = self.node.image.current();
         let described = config::describe_broker(&image, &BTreeMap::new(), NO_BROKER);
-        let config = |config: DescribedConfig| proto::Config {
-            name: config.name.clone(),
-            value: config.value,
-            source: source_name(config.source).to_owned(),
-            read_only: config.read_only,
-            sensitive: config.sensitive,
-            r#type: type_name(config.config_type).to_owned(),
-            documentation: config.documentation.to_string(),
-        };
-        described.into_iter().filter(|one| !one.read_only).map(config).collect()
+        described.into_iter().filter(|one| !one.read_only).map(configs::shown).collect()
     }
 
     /// What another broker says of its own properties; `None`: this node cannot ask it.
@@ -181,6 +170,6 @@ pub(super) async fn alter(
         unset,
         validate_only: flag(&fields, "validate_only")?,
     };
-    console.admin.alter_configs(caller.request(request)).await?;
+    configs::alter(&console.node, &caller.requester(), request).await?;
     Ok(Json(json!({})))
 }

@@ -17,8 +17,8 @@ use ottla_wire::persisted::{ConsumerProtocolAssignment, decode_consumer_protocol
 use ottla_wire::text::Text;
 use serde_json::{Value, json};
 
-use super::Console;
 use super::groups::{Details, Listed};
+use super::peers::Peers;
 
 const DESCRIBE_GROUPS_VERSION: i16 = 5;
 const CONSUMER_GROUP_DESCRIBE_VERSION: i16 = 1;
@@ -245,53 +245,59 @@ fn classic(member: describe_groups_response::Member, of_consumers: bool, left: &
     }
 }
 
-impl Console {
-    /// Asks the coordinators of these groups. A group whose coordinator does not answer is not in the result. Reads at most
-    /// `assigned_max` topics and partitions of each group's assignments.
-    pub(super) async fn details(
-        &self,
-        context: &Arc<BrokerContext>,
-        groups: &[Listed],
-        assigned_max: usize,
-    ) -> Details {
-        let mut by_broker: BTreeMap<i32, Vec<&Listed>> = BTreeMap::new();
-        for group in groups {
-            by_broker.entry(group.coordinator).or_default().push(group);
-        }
-        let asked = by_broker.into_iter().map(|(broker, groups)| async move {
-            let of_kind = |kind: &str| -> Vec<Text> {
-                let fits = groups.iter().filter(|group| group.kind.eq_ignore_ascii_case(kind));
-                fits.map(|group| group.id.clone()).collect()
-            };
-            let (classic, consumer) = (of_kind("classic"), of_kind("consumer"));
-            let (share, streams) = (of_kind("share"), of_kind("streams"));
-            let with_offsets: Vec<Text> = classic.iter().chain(&consumer).chain(&streams).cloned().collect();
-            tokio::join!(
-                self.classic_groups(context, broker, classic, assigned_max),
-                self.consumer_groups(context, broker, consumer, assigned_max),
-                self.share_groups(context, broker, share.clone(), assigned_max),
-                self.streams_groups(context, broker, streams, assigned_max),
-                self.committed(context, broker, with_offsets),
-                self.delivered(context, broker, share),
-            )
-        });
-        let mut details = Details::new();
-        for (classic, consumer, share, streams, committed, delivered) in join_all(asked).await {
-            for (id, assignor, members) in [classic, consumer, share, streams].into_iter().flatten() {
-                details.insert(id, Detail { assignor, members: Some(members), committed: None });
-            }
-            for (id, offsets) in committed.into_iter().chain(delivered) {
-                details.entry(id).or_default().committed = Some(offsets);
-            }
-        }
-        details
+/// Asks the coordinators of these groups. A group whose coordinator does not answer is not in the result. Reads at most
+/// `assigned_max` topics and partitions of each group's assignments.
+pub(super) async fn details(
+    peers: &Peers,
+    context: &Arc<BrokerContext>,
+    groups: &[Listed],
+    assigned_max: usize,
+) -> Details {
+    let mut by_broker: BTreeMap<i32, Vec<&Listed>> = BTreeMap::new();
+    for group in groups {
+        by_broker.entry(group.coordinator).or_default().push(group);
     }
+    let asked = by_broker.into_iter().map(|(broker, groups)| async move {
+        let of_kind = |kind: &str| -> Vec<Text> {
+            let fits = groups.iter().filter(|group| group.kind.eq_ignore_ascii_case(kind));
+            fits.map(|group| group.id.clone()).collect()
+        };
+        let (classic, consumer) = (of_kind("classic"), of_kind("consumer"));
+        let (share, streams) = (of_kind("share"), of_kind("streams"));
+        let with_offsets: Vec<Text> = classic.iter().chain(&consumer).chain(&streams).cloned().collect();
+        let coordinator = Coordinator { peers, context, broker };
+        tokio::join!(
+            coordinator.classic_groups(classic, assigned_max),
+            coordinator.consumer_groups(consumer, assigned_max),
+            coordinator.share_groups(share.clone(), assigned_max),
+            coordinator.streams_groups(streams, assigned_max),
+            coordinator.committed(with_offsets),
+            coordinator.delivered(share),
+        )
+    });
+    let mut details = Details::new();
+    for (classic, consumer, share, streams, committed, delivered) in join_all(asked).await {
+        for (id, assignor, members) in [classic, consumer, share, streams].into_iter().flatten() {
+            details.insert(id, Detail { assignor, members: Some(members), committed: None });
+        }
+        for (id, offsets) in committed.into_iter().chain(delivered) {
+            details.entry(id).or_default().committed = Some(offsets);
+        }
+    }
+    details
+}
 
-    /// What a coordinator answers about groups; nothing if there are none to ask about, or if it is not responding.
+/// One broker that is asked about the groups that it coordinates.
+struct Coordinator<'a> {
+    peers: &'a Peers,
+    context: &'a Arc<BrokerContext>,
+    broker: i32,
+}
+
+impl Coordinator<'_> {
+    /// What it answers about groups; nothing if there are none to ask about, or if it is not responding.
     async fn ask<R: Request>(
         &self,
-        context: &Arc<BrokerContext>,
-        broker: i32,
         groups: Vec<Text>,
         version: i16,
         request: impl FnOnce(Vec<Text>) -> R,
@@ -302,18 +308,12 @@ impl Console {
         if groups.is_empty() {
             return R::Response::default();
         }
-        self.peers.call(context, broker, &request(groups), version).await.unwrap_or_default()
+        self.peers.call(self.context, self.broker, &request(groups), version).await.unwrap_or_default()
     }
 
-    async fn classic_groups(
-        &self,
-        context: &Arc<BrokerContext>,
-        broker: i32,
-        groups: Vec<Text>,
-        assigned_max: usize,
-    ) -> Vec<Described> {
+    async fn classic_groups(&self, groups: Vec<Text>, assigned_max: usize) -> Vec<Described> {
         let request = |groups| DescribeGroupsRequest { groups, include_authorized_operations: false };
-        let answer = self.ask(context, broker, groups, DESCRIBE_GROUPS_VERSION, request).await;
+        let answer = self.ask(groups, DESCRIBE_GROUPS_VERSION, request).await;
         let fits = answer.groups.into_iter().filter(|group| group.error_code == 0);
         fits.map(|group| {
             let of_consumers = &*group.protocol_type == "consumer";
@@ -324,45 +324,27 @@ impl Console {
         .collect()
     }
 
-    async fn consumer_groups(
-        &self,
-        context: &Arc<BrokerContext>,
-        broker: i32,
-        groups: Vec<Text>,
-        assigned_max: usize,
-    ) -> Vec<Described> {
+    async fn consumer_groups(&self, groups: Vec<Text>, assigned_max: usize) -> Vec<Described> {
         let request =
             |group_ids| ConsumerGroupDescribeRequest { group_ids, include_authorized_operations: false };
-        let answer = self.ask(context, broker, groups, CONSUMER_GROUP_DESCRIBE_VERSION, request).await;
+        let answer = self.ask(groups, CONSUMER_GROUP_DESCRIBE_VERSION, request).await;
         let fits = answer.groups.into_iter().filter(|group| group.error_code == 0);
         let members = |raw| members(raw, assigned_max, of_consumer);
         fits.map(|group| (group.group_id, group.assignor_name.to_string(), members(group.members))).collect()
     }
 
-    async fn share_groups(
-        &self,
-        context: &Arc<BrokerContext>,
-        broker: i32,
-        groups: Vec<Text>,
-        assigned_max: usize,
-    ) -> Vec<Described> {
+    async fn share_groups(&self, groups: Vec<Text>, assigned_max: usize) -> Vec<Described> {
         let request =
             |group_ids| ShareGroupDescribeRequest { group_ids, include_authorized_operations: false };
-        let answer = self.ask(context, broker, groups, SHARE_GROUP_DESCRIBE_VERSION, request).await;
+        let answer = self.ask(groups, SHARE_GROUP_DESCRIBE_VERSION, request).await;
         let fits = answer.groups.into_iter().filter(|group| group.error_code == 0);
         let members = |raw| members(raw, assigned_max, of_share);
         fits.map(|group| (group.group_id, group.assignor_name.to_string(), members(group.members))).collect()
     }
 
-    async fn streams_groups(
-        &self,
-        context: &Arc<BrokerContext>,
-        broker: i32,
-        groups: Vec<Text>,
-        assigned_max: usize,
-    ) -> Vec<Described> {
+    async fn streams_groups(&self, groups: Vec<Text>, assigned_max: usize) -> Vec<Described> {
         let request = |group_ids| StreamsGroupDescribeRequest { group_ids, ..Default::default() };
-        let answer = self.ask(context, broker, groups, STREAMS_GROUP_DESCRIBE_VERSION, request).await;
+        let answer = self.ask(groups, STREAMS_GROUP_DESCRIBE_VERSION, request).await;
         let fits = answer.groups.into_iter().filter(|group| group.error_code == 0);
         fits.map(|group| {
             let sources = sources(group.topology);
@@ -374,17 +356,12 @@ impl Console {
     }
 
     /// How far share groups are.
-    async fn delivered(
-        &self,
-        context: &Arc<BrokerContext>,
-        broker: i32,
-        groups: Vec<Text>,
-    ) -> Vec<(Text, BTreeMap<(Text, i32), Committed>)> {
+    async fn delivered(&self, groups: Vec<Text>) -> Vec<(Text, BTreeMap<(Text, i32), Committed>)> {
         let all = |group_id| describe_share_group_offsets_request::Group { group_id, topics: None };
         let request = |groups: Vec<Text>| DescribeShareGroupOffsetsRequest {
             groups: groups.into_iter().map(all).collect(),
         };
-        let answer = self.ask(context, broker, groups, SHARE_GROUP_OFFSETS_VERSION, request).await;
+        let answer = self.ask(groups, SHARE_GROUP_OFFSETS_VERSION, request).await;
         let fits = answer.groups.into_iter().filter(|group| group.error_code == 0);
         fits.map(|group| {
             let mut offsets = BTreeMap::new();
@@ -401,12 +378,7 @@ impl Console {
         .collect()
     }
 
-    async fn committed(
-        &self,
-        context: &Arc<BrokerContext>,
-        broker: i32,
-        groups: Vec<Text>,
-    ) -> Vec<(Text, BTreeMap<(Text, i32), Committed>)> {
+    async fn committed(&self, groups: Vec<Text>) -> Vec<(Text, BTreeMap<(Text, i32), Committed>)> {
         let group = |group_id| offset_fetch_request::Group {
             group_id,
             member_epoch: NO_EPOCH,
@@ -417,7 +389,7 @@ impl Console {
             groups: groups.into_iter().map(group).collect(),
             ..Default::default()
         };
-        let answer = self.ask(context, broker, groups, OFFSET_FETCH_VERSION, request).await;
+        let answer = self.ask(groups, OFFSET_FETCH_VERSION, request).await;
         let fits = answer.groups.into_iter().filter(|group| group.error_code == 0);
         fits.map(|group| {
             let mut offsets = BTreeMap::new();

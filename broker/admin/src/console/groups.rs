@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use super::Console;
 use super::answer::{Answer, ApiError, Json};
-use super::group_details::{ASSIGNED_MAX, Detail, NAME_BYTES_MAX, shortened};
+use super::group_details::{self, ASSIGNED_MAX, Detail, NAME_BYTES_MAX, shortened};
 use super::login::Caller;
 use super::offsets::{LATEST, Offsets, Partitions, living};
 use super::parameters::{PAGE_SIZE_MAX, Parameters};
@@ -154,7 +154,7 @@ impl Console {
 
     /// Members and lag of these groups.
     async fn rows(&self, context: &Arc<BrokerContext>, access: &Access, groups: Vec<Listed>) -> Vec<Row> {
-        let details = self.details(context, &groups, 0).await;
+        let details = group_details::details(&self.peers, context, &groups, 0).await;
         let read = details.values().filter_map(|detail| detail.committed.as_ref());
         let ends = self.ends(context, read.flat_map(BTreeMap::keys)).await;
         groups
@@ -216,7 +216,8 @@ pub(super) async fn describe(
     let listed = found.into_iter().find(|group| *group.id == *id).ok_or_else(|| {
         ApiError::not_found(ErrorCode::GroupIdNotFound, format!("group \"{id}\" does not exist"))
     })?;
-    let mut details = console.details(context, std::slice::from_ref(&listed), ASSIGNED_MAX).await;
+    let mut details =
+        group_details::details(&console.peers, context, std::slice::from_ref(&listed), ASSIGNED_MAX).await;
     let (mut detail, image) = (details.remove(&listed.id).unwrap_or_default(), context.image.current());
     detail.keep_existing(&image);
     let readers = detail.readers();

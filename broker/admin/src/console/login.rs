@@ -10,13 +10,13 @@ use axum::response::{IntoResponse, Response};
 use ottla_api::handlers::authorization::{Access, Operation};
 use ottla_api::identity::Identity;
 use ottla_metadata::config::{get_bool, get_string};
-use ottla_security::GrpcCaller;
 
 use super::Console;
 use super::answer::ApiError;
 pub(super) use crate::http::login::Caller;
 use crate::http::login::LoginError;
 use crate::http::{HttpCaller, Login, hosts};
+use crate::operations::Requester;
 
 /// Who may use the console without a login, where that is possible at all: `all`, `local`, `none`.
 pub(super) const ANONYMOUS: &str = "ottla.console.anonymous";
@@ -24,26 +24,14 @@ pub(super) const ANONYMOUS: &str = "ottla.console.anonymous";
 const PUBLIC_NAMES: &str = "ottla.metrics.names.public";
 
 impl Caller {
-    /// As the gRPC listener would know it.
-    fn on_grpc(&self) -> GrpcCaller {
-        GrpcCaller {
-            address: self.address,
-            principal: self.principal.clone(),
-            is_node: false,
-            unread: Arc::default(),
-        }
-    }
-
-    /// A question to the admin plane, in this caller's name.
-    pub(super) fn request<T>(&self, message: T) -> tonic::Request<T> {
-        let mut request = tonic::Request::new(message);
-        request.extensions_mut().insert(self.on_grpc());
-        request
+    /// Who it is to an operation.
+    pub(super) fn requester(&self) -> Requester {
+        Requester { principal: self.principal.clone(), address: self.address.ip(), is_node: false }
     }
 
     /// Its rights, by the rules of this moment.
     pub(super) fn access(&self, console: &Console) -> Access {
-        console.admin.rights(&self.on_grpc())
+        console.node.rights.of(&self.requester())
     }
 
     /// Who it is to the schema registry and the brokers, which refuse callers without a login if any Kafka listener does.
@@ -76,9 +64,9 @@ impl Console {
 
     /// Somebody who does not say who they are gets in where another port of the node takes such callers too.
     async fn check_unnamed(&self, uri: &Uri, headers: &HeaderMap) -> Result<(), ApiError> {
-        self.admin.ready().await?;
-        let doors = &self.admin.doors;
-        if doors.clients_are_asked() && (self.admin.authorizer.is_none() || !doors.grpc_is_open()) {
+        self.node.ready().await?;
+        let doors = self.node.rights.doors();
+        if doors.clients_are_asked() && (self.node.rights.authorizer().is_none() || !doors.grpc_is_open()) {
             // Only a broker knows users.
             self.context()?;
             return Err(ApiError::unauthenticated("sign in with your Kafka username and password"));
@@ -99,7 +87,7 @@ impl Console {
         from: &HttpCaller,
     ) -> Result<Caller, ApiError> {
         let caller = self.caller(uri, headers, from).await?;
-        let is_welcome = match get_string(&self.admin.properties, ANONYMOUS) {
+        let is_welcome = match get_string(&self.node.properties, ANONYMOUS) {
             "local" => hosts::is_local(from.address.ip(), uri, headers),
             "none" => false,
             _ => true,
@@ -124,11 +112,11 @@ impl Console {
         headers: &HeaderMap,
         from: &HttpCaller,
     ) -> Result<bool, Box<Response>> {
-        if get_bool(&self.admin.properties, PUBLIC_NAMES) {
+        if get_bool(&self.node.properties, PUBLIC_NAMES) {
             return Ok(true);
         }
         let is_nobody = !headers.contains_key(header::AUTHORIZATION);
-        if is_nobody && !self.admin.doors.is_loaded() {
+        if is_nobody && !self.node.rights.doors().is_loaded() {
             return Ok(false);
         }
         match self.caller(uri, headers, from).await {

@@ -1,6 +1,6 @@
 //! The web console and its JSON API, `/api/v1`.
 //!
-//! Questions about metadata go to the node's own admin plane with the caller's identity, so only one place checks rights. For
+//! For metadata, the console calls the same functions as the gRPC service (`operations`), and they check the caller's rights. For
 //! offsets, records and groups, this module checks the caller's rights itself and then asks the brokers in the Kafka protocol.
 //! `docs/console.md` describes every path.
 //!
@@ -49,9 +49,7 @@ use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::routing::{delete, get, post, put};
 use ottla_api::context::BrokerContext;
-use ottla_proto::admin::DescribeClusterReply;
 use ottla_security::turns::Turns;
-use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -61,6 +59,8 @@ use self::offsets::Sizes;
 use self::peers::Peers;
 use crate::grpc::AdminService;
 use crate::http::Login;
+use crate::operations::Node;
+use crate::operations::cluster::Overview;
 
 /// Bytes of a request's body.
 const BODY_BYTES_MAX: usize = 64 * 1024;
@@ -70,13 +70,12 @@ const STEPS_MAX: usize = 2;
 
 /// The console of a node.
 pub struct Console {
-    admin: AdminService,
+    node: Arc<Node>,
     /// Empty until the broker has started; for ever, if the node is none.
     broker: OnceLock<Arc<BrokerContext>>,
     peers: Peers,
     sizes: Sizes,
-    /// The last overview, good for one index of the metadata.
-    overview: Mutex<Option<Arc<DescribeClusterReply>>>,
+    overview: Overview,
     login: Arc<Login>,
     turns: Turns,
     /// For requests that read messages.
@@ -89,12 +88,12 @@ impl Console {
     /// The console of a node, beside its admin plane.
     pub fn new(admin: AdminService) -> Arc<Self> {
         Arc::new(Self {
-            login: Login::new(admin.clone()),
-            admin,
+            login: Login::new(Arc::clone(&admin.node)),
+            node: admin.node,
             broker: OnceLock::new(),
             peers: Peers::default(),
             sizes: Sizes::default(),
-            overview: Mutex::default(),
+            overview: Overview::default(),
             turns: Turns::new(guard::REQUESTS_MAX, guard::REQUESTS_PER_CLIENT_MAX),
             readers: Turns::new(guard::READERS_MAX, guard::READERS_PER_CLIENT_MAX),
             steps: Semaphore::new(STEPS_MAX),
@@ -105,11 +104,10 @@ impl Console {
     pub fn attach(&self, context: &Arc<BrokerContext>, tasks: &TaskTracker, stop: CancellationToken) {
         let (metrics, counted) = (Arc::clone(&context.metrics), Arc::clone(context));
         let connections = move || counted.connections.get().map_or(0, |limits| limits.open());
-        tasks.spawn(Arc::clone(&self.admin.traffic).run(metrics, connections, stop));
+        tasks.spawn(Arc::clone(&self.node.traffic).run(metrics, connections, stop));
         self.login.attach(&context.security);
-        // Nobody else sets them.
-        drop(self.admin.own_configs.set(context.own_configs.clone()));
-        drop(self.admin.broker.set(Arc::downgrade(context)));
+        self.node.attach(context);
+        // Nobody else sets it.
         drop(self.broker.set(Arc::clone(context)));
     }
 

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::State;
-use ottla_api::handlers::authorization::Operation;
+use ottla_api::operations::permissions;
 use ottla_proto::admin as proto;
-use ottla_proto::admin::admin_server::Admin;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -16,6 +15,7 @@ use super::answer::{Answer, Json};
 use super::login::Caller;
 use super::parameters::Parameters;
 use super::{Console, body};
+use crate::operations::quotas;
 
 /// Names by type; `None` is the default of the type.
 type Entity = BTreeMap<String, Option<String>>;
@@ -45,8 +45,7 @@ pub(super) async fn list(
     parameters: Parameters,
 ) -> Answer {
     let search = parameters.search();
-    let all =
-        console.admin.list_quotas(caller.request(proto::ListQuotasRequest {})).await?.into_inner().quotas;
+    let all = quotas::list(&console.node, &caller.requester()).await?;
     let shown = |quota: proto::Quota| Quota {
         entity: quota.entity.into_iter().map(|part| (part.r#type, part.name)).collect(),
         limits: quota.limits.into_iter().collect(),
@@ -57,7 +56,7 @@ pub(super) async fn list(
         all.into_iter().map(shown).filter(|quota| quota.entity.values().any(has_text)).collect();
     quotas.sort_unstable_by(|one, other| one.entity.cmp(&other.entity));
     let (quotas, page) = parameters.page()?.cut(quotas);
-    let may_alter = caller.access(&console).has_cluster(Operation::AlterConfigs);
+    let may_alter = caller.access(&console).has_cluster(permissions::ALTER_QUOTAS);
     Ok(Json(json!({ "quotas": quotas, "page": page, "may_alter": may_alter })))
 }
 
@@ -70,9 +69,7 @@ pub(super) async fn alter(
     let Change { entity, set, unset, validate_only } = body::read(&body)?;
     let answer = json!({ "entity": entity });
     let entity = entity.into_iter().map(|(kind, name)| proto::QuotaPart { r#type: kind, name }).collect();
-    console
-        .admin
-        .alter_quota(caller.request(proto::AlterQuotaRequest { entity, set, unset, validate_only }))
-        .await?;
+    let request = proto::AlterQuotaRequest { entity, set, unset, validate_only };
+    quotas::alter(&console.node, &caller.requester(), request).await?;
     Ok(Json(answer))
 }

@@ -1,4 +1,4 @@
-//! Creates, extends and deletes topics with the commands of the admin plane and the caller's identity.
+//! Creates, extends and deletes topics.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -6,14 +6,15 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
+use ottla_api::operations::controller::code_of;
 use ottla_proto::admin as proto;
-use ottla_proto::admin::admin_server::Admin;
 use ottla_wire::error_code::ErrorCode;
 use serde_json::{Map, Value, json};
 
 use super::Console;
 use super::answer::{Answer, ApiError, Json};
 use super::login::Caller;
+use crate::operations::topics;
 
 /// Configs in one change.
 pub(super) const CONFIGS_MAX: usize = 200;
@@ -74,9 +75,7 @@ fn outcome(result: Option<proto::TopicResult>) -> Answer {
     let result = result
         .ok_or_else(|| ApiError::of_code(ErrorCode::UnknownServerError, "the controller did not respond"))?;
     if result.error_code != 0 {
-        let code =
-            i16::try_from(result.error_code).map_or(ErrorCode::UnknownServerError, ErrorCode::from_code);
-        return Err(ApiError::of_code(code, result.message));
+        return Err(ApiError::of_code(code_of(result.error_code), result.message));
     }
     Ok(Json(json!({
         "name": result.name,
@@ -94,7 +93,7 @@ pub(super) async fn create(
 ) -> Answer {
     let known = ["name", "partitions", "replication_factor", "configs", "validate_only"];
     let fields = object(&body, &known)?;
-    // For the admin plane, 0 means the default; a caller who writes 0 here means something else.
+    // For the operation, 0 means the default; a caller who writes 0 here means something else.
     let counted = |name, code| match whole(&fields, name)? {
         Some(count) if count < 1 => Err(ApiError::of_code(code, format!("\"{name}\" must be at least 1"))),
         count => Ok(count.unwrap_or(-1)),
@@ -106,10 +105,9 @@ pub(super) async fn create(
         assignments: Vec::new(),
         configs: texts(&fields, "configs")?,
     };
-    let request =
-        proto::CreateTopicsRequest { validate_only: flag(&fields, "validate_only")?, topics: vec![topic] };
-    let reply = console.admin.create_topics(caller.request(request)).await?.into_inner();
-    outcome(reply.topics.into_iter().next())
+    let validate_only = flag(&fields, "validate_only")?;
+    let created = topics::create(&console.node, &caller.requester(), vec![topic], validate_only).await?;
+    outcome(created.into_iter().next())
 }
 
 /// `DELETE /topics/{name}`.
@@ -118,9 +116,8 @@ pub(super) async fn delete(
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
 ) -> Answer {
-    let request = proto::DeleteTopicsRequest { names: vec![name] };
-    let reply = console.admin.delete_topics(caller.request(request)).await?.into_inner();
-    outcome(reply.topics.into_iter().next())
+    let deleted = topics::delete(&console.node, &caller.requester(), vec![name]).await?;
+    outcome(deleted.into_iter().next())
 }
 
 /// `POST /topics/{name}/partitions` with `{"count", "validate_only"}`.
@@ -138,8 +135,7 @@ pub(super) async fn grow(
         count,
         assignments: Vec::new(),
     };
-    let reply = console.admin.create_partitions(caller.request(request)).await?.into_inner();
-    outcome(reply.topic)
+    outcome(topics::add_partitions(&console.node, &caller.requester(), request).await?)
 }
 
 #[cfg(test)]

@@ -42,7 +42,7 @@ pub(super) async fn list(
     let with_internal = parameters.flag("internal")?;
     let search = parameters.search();
 
-    let image = console.admin.image.current();
+    let image = console.node.image.current();
     let access = caller.access(&console);
     let bytes = console.topic_bytes();
     let mut rows: Vec<Row<'_>> = image
@@ -75,7 +75,7 @@ fn row<'a>(
     topic: &'a TopicImage,
     bytes: Option<&TopicBytes>,
 ) -> Row<'a> {
-    let min_isr = config::min_insync_replicas(image, &console.admin.properties, &topic.name);
+    let min_isr = config::min_insync_replicas(image, &console.node.properties, &topic.name);
     let min_isr = usize::try_from(min_isr).unwrap_or(1);
     let count = |is: &dyn Fn(&PartitionImage) -> bool| {
         topic.partitions.iter().filter(|partition| is(partition)).count()
@@ -121,7 +121,7 @@ pub(super) async fn describe(
     let filter = parameters.word("filter", &["all", "trouble"])?;
     let access = caller.access(&console);
     access.topic(Operation::Describe, &name).map_err(ApiError::plain)?;
-    let image = console.admin.image.current();
+    let image = console.node.image.current();
     let topic = image.topic_by_name(&name).ok_or_else(|| unknown_topic(&name))?;
     let row = row(&console, &image, topic, None);
     let wanted: Vec<(i32, &PartitionImage)> = (0..)

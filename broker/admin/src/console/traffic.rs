@@ -26,14 +26,14 @@ pub(super) async fn traffic(
     Extension(caller): Extension<Caller>,
 ) -> Answer {
     caller.access(&console).cluster(Operation::Describe).map_err(super::answer::ApiError::plain)?;
-    let admin = &console.admin;
-    let image = admin.image.current();
+    let node = &console.node;
+    let image = node.image.current();
     let asked = image.brokers().filter(|broker| !broker.fenced).map(|broker| async move {
-        if broker.id.0 == admin.node_id {
-            return (broker.id.0, Some(admin.traffic.samples()));
+        if broker.id.0 == node.id {
+            return (broker.id.0, Some(node.traffic.samples()));
         }
         let ask = async {
-            let mut client = AdminClient::new(admin.controller.channel(&broker.grpc_endpoint).ok()?);
+            let mut client = AdminClient::new(node.controller.channel(&broker.grpc_endpoint).ok()?);
             let reply = client.describe_traffic(proto::DescribeTrafficRequest {}).await.ok()?;
             Some(reply.into_inner().samples)
         };

@@ -6,10 +6,9 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
-use ottla_api::handlers::authorization::Operation;
+use ottla_api::operations::permissions;
 use ottla_metadata::credentials::ScramMechanism;
 use ottla_proto::admin as proto;
-use ottla_proto::admin::admin_server::Admin;
 use ottla_security::sasl::Mechanism;
 use ottla_security::sasl::scram::ITERATIONS_MIN;
 use ottla_wire::error_code::ErrorCode;
@@ -20,6 +19,7 @@ use super::answer::{Answer, ApiError, Json};
 use super::login::Caller;
 use super::parameters::Parameters;
 use super::{Console, body};
+use crate::operations::users;
 
 /// Random bytes of a salt.
 const SALT_BYTES: usize = 24;
@@ -40,8 +40,7 @@ pub(super) async fn list(
     parameters: Parameters,
 ) -> Answer {
     let search = parameters.search();
-    let request = caller.request(proto::ListUsersRequest { with_keys: false });
-    let mut users = console.admin.list_users(request).await?.into_inner().users;
+    let mut users = users::list(&console.node, &caller.requester(), false).await?;
     users.retain(|user| user.name.to_lowercase().contains(&search));
     users.sort_unstable_by(|one, other| one.name.cmp(&other.name));
     let (users, page) = parameters.page()?.cut(users);
@@ -52,7 +51,7 @@ pub(super) async fn list(
             .map(|one| json!({ "mechanism": one.mechanism, "iterations": one.iterations }));
         json!({ "name": user.name, "mechanisms": mechanisms.collect::<Value>() })
     };
-    let may_alter = caller.access(&console).has_cluster(Operation::Alter);
+    let may_alter = caller.access(&console).has_cluster(permissions::ALTER_USERS);
     Ok(Json(
         json!({ "users": users.iter().map(shown).collect::<Value>(), "page": page, "may_alter": may_alter }),
     ))
@@ -87,7 +86,7 @@ pub(super) async fn set_password(
     let set =
         console.compute(derive).await.ok_or_else(|| ApiError::plain(ErrorCode::UnacceptableCredential))?;
     let request = proto::AlterUserRequest { name: name.clone(), set, remove: Vec::new() };
-    console.admin.alter_user(caller.request(request)).await?;
+    users::alter(&console.node, &caller.requester(), request).await?;
     Ok(Json(json!({ "name": name })))
 }
 
@@ -106,7 +105,7 @@ pub(super) async fn delete(
     }
     let remove = mechanisms.into_iter().map(|(mechanism, _)| mechanism.to_owned()).collect();
     let request = proto::AlterUserRequest { name: name.clone(), set: Vec::new(), remove };
-    console.admin.alter_user(caller.request(request)).await?;
+    users::alter(&console.node, &caller.requester(), request).await?;
     Ok(Json(json!({ "name": name })))
 }
 
@@ -117,8 +116,8 @@ fn mechanisms_to_change(
     caller: &Caller,
     name: &str,
 ) -> Result<Vec<(&'static str, i32)>, ApiError> {
-    caller.access(console).cluster(Operation::Alter).map_err(ApiError::plain)?;
-    let image = console.admin.image.current();
+    caller.access(console).cluster(permissions::ALTER_USERS).map_err(ApiError::plain)?;
+    let image = console.node.image.current();
     Ok(MECHANISMS
         .into_iter()
         .filter_map(|one| Some((one.name(), image.scram_credential(name, one)?.iterations)))

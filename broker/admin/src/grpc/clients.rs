@@ -23,7 +23,7 @@ use tonic::Status;
 use tonic::service::Routes;
 
 use super::AdminService;
-use super::access::acts_as_node;
+use super::callers::acts_as_node;
 
 /// Bytes in a request of a stranger: enough for the names of some hundred topics.
 const STRANGER_BYTES_MAX: usize = 64 * 1024;
@@ -83,8 +83,9 @@ async fn limit(State(clients): State<Arc<Clients>>, request: Request) -> Result<
     if is_node(admin, nodes, caller) {
         return Ok(request);
     }
-    let is_stranger =
-        caller.principal.is_anonymous() && (admin.authorizer.is_some() || admin.doors.clients_are_asked());
+    let rights = &admin.node.rights;
+    let is_stranger = caller.principal.is_anonymous()
+        && (rights.authorizer().is_some() || rights.doors().clients_are_asked());
     if is_stranger && request.uri().path().starts_with(REFLECTION) {
         let text = "clients that have not authenticated cannot use gRPC reflection";
         return Err(Status::permission_denied(text).into_http());

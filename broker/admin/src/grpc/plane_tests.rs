@@ -329,7 +329,7 @@ async fn the_cluster_is_counted_once_for_each_index() {
     };
     assert_eq!(topics().await, 0);
     // A number that nobody would count.
-    admin.overview.lock().await.as_mut().unwrap().0.topics = -7;
+    admin.overview.set_topics(-7).await;
     assert_eq!(topics().await, -7);
     image.publish(Arc::new(image.current().apply(LogIndex(1), &[]).unwrap().0));
     assert_eq!(topics().await, 0);

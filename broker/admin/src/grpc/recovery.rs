@@ -4,13 +4,17 @@
 //! And this cluster writes its own notes only after the last step, so that a second loss in between finds the complete old ones.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use ottla_api::handlers::authorization::Operation;
+use ottla_link::{ImageHandle, Question};
+use ottla_metadata::acl::AuthorizerOptions;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::internal_topics::{SCHEMAS, schemas_topic};
 use ottla_metadata::tier::{self, Restoration};
+use ottla_partitions::ReplicaManager;
 use ottla_proto::admin::recover_tier_request::Step;
 use ottla_proto::admin::{
     GroupPart, RecoverTierReply, RecoverTierRequest, RecoveredPartition, RecoveredTopic, UnreadableRecords,
@@ -28,7 +32,8 @@ use prost::Message;
 use tonic::{Code, Status};
 use uuid::Uuid;
 
-use super::{AdminService, status};
+use super::status;
+use crate::operations::{AdminError, Changes, Node, Requester, permit};
 
 /// Topics whose objects are listed at the same time.
 const TOPICS_AT_ONCE: usize = 16;
@@ -57,12 +62,11 @@ fn of_store(error: StoreError) -> Status {
 
 /// Each name with the reason, if the controller has refused their command for its size: repeating the recovery would not help then.
 /// Any other error stops the recovery.
-fn all_refused(names: Vec<String>, error: Status) -> Result<Vec<(String, String)>, Status> {
-    let code = error.metadata().get("ottla-error-code").and_then(|code| code.to_str().ok());
-    if code != Some(ErrorCode::PolicyViolation.name()) {
+fn all_refused(names: Vec<String>, error: AdminError) -> Result<Vec<(String, String)>, AdminError> {
+    if error.code != ErrorCode::PolicyViolation {
         return Err(error);
     }
-    Ok(names.into_iter().map(|name| (name, error.message().to_owned())).collect())
+    Ok(names.into_iter().map(|name| (name, error.message.clone())).collect())
 }
 
 /// Splits a list into commands, in order. `size` gives the items and the bytes of an entry. One that exceeds a limit goes alone.
@@ -229,12 +233,48 @@ fn doubts(found: &[Found<'_>], noted_ms: Option<i64>) -> Vec<String> {
     found.iter().filter(|found| found.shortened > 0).map(doubt).chain(discarded).collect()
 }
 
-impl AdminService {
-    pub(super) async fn recover(
+/// Carries out one step of the recovery.
+pub(super) async fn recover(
+    node: &Node,
+    by: &Requester,
+    request: RecoverTierRequest,
+) -> Result<RecoverTierReply, Status> {
+    node.ready().await?;
+    let access = node.rights.access(by)?;
+    let rights = [Operation::Alter, Operation::AlterConfigs, Operation::Create];
+    permit(rights.into_iter().try_for_each(|right| access.cluster(right)))?;
+    let recovery = Recovery {
+        node_id: node.id,
+        image: &node.image,
+        properties: &node.properties,
+        authorizer: node.rights.authorizer(),
+        replicas: &node.replicas,
+        changes: &node.changes,
+    };
+    recovery.recover(&by.principal, request).await
+}
+
+/// What a recovery uses of this node.
+struct Recovery<'a> {
+    node_id: i32,
+    image: &'a ImageHandle,
+    properties: &'a BTreeMap<String, String>,
+    authorizer: Option<&'a AuthorizerOptions>,
+    replicas: &'a OnceLock<Arc<ReplicaManager>>,
+    changes: &'a Changes,
+}
+
+impl Recovery<'_> {
+    /// What comes back from the store does not count against the caller's quota.
+    async fn submit_unmetered<R>(
         &self,
         by: &Principal,
-        request: RecoverTierRequest,
-    ) -> Result<RecoverTierReply, Status> {
+        question: impl Into<Question<R>>,
+    ) -> Result<R, AdminError> {
+        self.changes.submit_unmetered(by, question).await
+    }
+
+    async fn recover(&self, by: &Principal, request: RecoverTierRequest) -> Result<RecoverTierReply, Status> {
         let store = self.store_to_recover(&request)?;
         if matches!(request.step(), Step::ReadSchemas | Step::ReadGroups) {
             return read_part(&store, &request).await.map_err(of_store);
@@ -257,7 +297,8 @@ impl AdminService {
             if !is_owner {
                 return Err(cannot("another cluster has taken over the store meanwhile", ""));
             }
-            self.submit(by, RestoreTopics { owner_generation: owner.generation, ..Default::default() })
+            self.changes
+                .submit(by, RestoreTopics { owner_generation: owner.generation, ..Default::default() })
                 .await?;
             return Ok(reply);
         }
@@ -285,7 +326,7 @@ impl AdminService {
         }
         let restores = request.step() == Step::Restore;
         if restores && !is_owner {
-            self.check_change(by).await?;
+            self.changes.check_change(by).await?;
             if store.ownership().claim(owner.generation + 1).await.map_err(of_store)?.cluster_id
                 != image.cluster_id()
             {
@@ -437,7 +478,7 @@ impl AdminService {
                 ..Recovered::default()
             });
             let restored =
-                tier::recovered_topic(&image, &self.properties, self.node_id, topic, offsets.collect());
+                tier::recovered_topic(&image, self.properties, self.node_id, topic, offsets.collect());
             let factor = restored.topic.as_ref().map_or(0, |new| new.replication_factor);
             if factor < topic.replication_factor {
                 warnings.push(format!(
@@ -479,6 +520,7 @@ impl AdminService {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::operations::Kind;
 
     #[test]
     fn the_settings_of_groups_with_long_names_are_split_by_the_bytes_of_their_records() {
@@ -506,8 +548,9 @@ mod tests {
     fn what_exceeds_a_limit_goes_alone_and_only_its_size_lets_the_recovery_go_on() {
         let sizes = [(1, 1), (1, COMMAND_BYTES_MAX + 1), (1, 1), (ITEMS_MAX - 1, 1), (1, 1)];
         assert_eq!(portions(sizes, |size| *size).iter().map(Vec::len).collect::<Vec<_>>(), [1, 1, 2, 1]);
-        let refused =
-            |code| all_refused(vec!["g".to_owned()], status(Code::InvalidArgument, code, "why", "")).ok();
+        let refused = |code| {
+            all_refused(vec!["g".to_owned()], AdminError::new(Kind::InvalidArgument, code, "why", "")).ok()
+        };
         assert_eq!(refused(ErrorCode::PolicyViolation), Some(vec![("g".to_owned(), "why".to_owned())]));
         assert_eq!(refused(ErrorCode::RequestTimedOut), None);
     }

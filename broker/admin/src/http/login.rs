@@ -27,7 +27,7 @@ use tokio::time::Instant;
 
 use super::guesses::{FAILURE_DELAY_MIN, Guesses};
 use super::{HttpCaller, hosts, passwords, printable};
-use crate::grpc::AdminService;
+use crate::operations::Node;
 
 /// The sender of a request.
 #[derive(Debug, Clone)]
@@ -68,15 +68,15 @@ pub(crate) enum LoginError {
 
 /// The login of a node. All its HTTP ports share it, so more ports do not mean more guesses.
 pub struct Login {
-    admin: AdminService,
+    node: Arc<Node>,
     /// Empty until the broker has started; for ever, if the node is none.
     security: OnceLock<Arc<NodeSecurity>>,
     guesses: Guesses,
 }
 
 impl Login {
-    pub(crate) fn new(admin: AdminService) -> Arc<Self> {
-        Arc::new(Self { admin, security: OnceLock::new(), guesses: Guesses::default() })
+    pub(crate) fn new(node: Arc<Node>) -> Arc<Self> {
+        Arc::new(Self { node, security: OnceLock::new(), guesses: Guesses::default() })
     }
 
     /// The node's broker has started: from now on there are users.
@@ -128,7 +128,7 @@ impl Login {
 
     /// Refuses a request without a login that is addressed to a name of somebody else (`hosts`).
     pub(crate) fn check_host(&self, uri: &Uri, headers: &HeaderMap) -> Result<(), LoginError> {
-        let is_ours = |host| hosts::is_ours(host, &self.admin.properties, &self.admin.image.current());
+        let is_ours = |host| hosts::is_ours(host, &self.node.properties, &self.node.image.current());
         match hosts::named(uri, headers).filter(|host| !is_ours(host)) {
             Some(host) => Err(LoginError::UnknownHost(cut(host).to_string())),
             None => Ok(()),
@@ -138,7 +138,7 @@ impl Login {
     /// The caller as a client of the brokers. They give it the ACLs for `User:*` too, so without a login it gets an identity only if it
     /// could connect to every Kafka listener anyway.
     pub(crate) fn identity(&self, caller: &Caller) -> Result<Identity, LoginError> {
-        if !caller.is_known && self.admin.doors.clients_are_asked() {
+        if !caller.is_known && self.node.rights.doors().clients_are_asked() {
             return Err(LoginError::Unauthenticated(
                 "this cluster requires a login: use your Kafka username and password, token or client certificate",
             ));

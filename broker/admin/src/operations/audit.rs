@@ -10,7 +10,7 @@ use ottla_proto::controller::command::Command;
 use ottla_proto::controller::{AclFilter, ConfigAlteration, QuotaAlteration};
 use ottla_proto::metadata::{AclRecord, ResourceType};
 
-use super::access::{OPERATIONS, PATTERNS, PERMISSIONS, RESOURCES};
+use super::acls::{OPERATIONS, PATTERNS, PERMISSIONS, RESOURCES};
 
 /// Names that a line lists; it counts the others.
 const NAMED_MAX: usize = 10;

@@ -1,0 +1,197 @@
+//! Reads and changes the properties of topics, brokers, groups and the cluster. The answer also says where each value comes from.
+
+use std::collections::HashSet;
+
+use ottla_api::handlers::authorization::Operation;
+use ottla_api::operations::controller::outcome;
+use ottla_api::operations::permissions;
+use ottla_metadata::config::{self, DescribedConfig};
+use ottla_metadata::image::BrokerId;
+use ottla_proto::admin as proto;
+use ottla_proto::admin::ConfigScope;
+use ottla_proto::controller;
+use ottla_proto::metadata::ResourceType;
+use ottla_wire::error_code::ErrorCode;
+
+use super::{AdminError, Kind, Node, Requester, permit};
+
+/// The properties of a resource; only those in `keys`, unless that is empty.
+pub(crate) async fn describe(
+    node: &Node,
+    by: &Requester,
+    scope: ConfigScope,
+    name: &str,
+    keys: &[String],
+) -> Result<Vec<proto::Config>, AdminError> {
+    node.ready().await?;
+    permit(node.rights.access(by)?.config(Operation::DescribeConfigs, type_number(scope), name))?;
+    let image = node.image.current();
+    let unknown = |what: &str, hint: &str| {
+        AdminError::new(
+            Kind::NotFound,
+            ErrorCode::UnknownTopicOrPartition,
+            &format!("{what} \"{name}\" does not exist"),
+            hint,
+        )
+    };
+    let described = match scope {
+        ConfigScope::Topic if image.topic_by_name(name).is_none() => {
+            return Err(unknown("topic", "'ottla topic list' shows the existing topics"));
+        }
+        ConfigScope::Topic => config::describe_topic(&image, &node.properties, node.id, name),
+        ConfigScope::Broker => {
+            let id = BrokerId::named(name).filter(|id| image.broker(*id).is_some());
+            let id =
+                id.ok_or_else(|| unknown("broker", "'ottla broker list' shows the registered brokers"))?.0;
+            // Another broker's property file is not known here: what it has from there shows as this node's default.
+            let nothing = std::collections::BTreeMap::new();
+            let properties = if id == node.id { &*node.properties } else { &nothing };
+            config::describe_broker(&image, properties, id)
+        }
+        ConfigScope::Cluster => config::describe_cluster_default(&image),
+        ConfigScope::Group => config::describe_group(&image, &node.properties, name),
+        ConfigScope::ClientMetrics => config::describe_client_metrics(&image, name),
+        ConfigScope::Unspecified => {
+            return Err(AdminError::invalid("this scope has no settings", ""));
+        }
+    };
+    let keys: HashSet<&str> = keys.iter().map(String::as_str).collect();
+    let wanted = |config: &DescribedConfig| keys.is_empty() || keys.contains(&*config.name);
+    Ok(described.into_iter().filter(wanted).map(shown).collect())
+}
+
+/// What has settings of its own; the cluster's defaults of brokers are a resource without a name.
+pub(crate) async fn list_resources(
+    node: &Node,
+    by: &Requester,
+) -> Result<Vec<proto::ConfigResource>, AdminError> {
+    node.ready().await?;
+    node.rights.check_cluster(by, Operation::DescribeConfigs)?;
+    let image = node.image.current();
+    let of = |kind: ResourceType, scope: ConfigScope| {
+        let mut names: Vec<String> = image.config_resources(kind).map(str::to_owned).collect();
+        names.sort_unstable();
+        names.into_iter().map(move |name| {
+            let scope =
+                if scope == ConfigScope::Broker && name.is_empty() { ConfigScope::Cluster } else { scope };
+            proto::ConfigResource { scope: scope.into(), name }
+        })
+    };
+    Ok(of(ResourceType::Topic, ConfigScope::Topic)
+        .chain(of(ResourceType::Broker, ConfigScope::Broker))
+        .chain(of(ResourceType::Group, ConfigScope::Group))
+        .chain(of(ResourceType::ClientMetrics, ConfigScope::ClientMetrics))
+        .collect())
+}
+
+/// Sets and removes properties of one resource.
+pub(crate) async fn alter(
+    node: &Node,
+    by: &Requester,
+    request: proto::AlterConfigsRequest,
+) -> Result<(), AdminError> {
+    let values = request.set.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+    let (access, scope) = (node.rights.access(by)?, request.scope());
+    permit(permissions::alter_configs(&access, type_number(scope), &request.name, values))?;
+    let resource_name = resource_name(scope, &request.name)?;
+    let set = request.set.into_iter().map(|(name, value)| controller::ConfigChange {
+        name,
+        operation: controller::ConfigOperation::Set.into(),
+        value: Some(value),
+    });
+    let unset = request.unset.into_iter().map(|name| controller::ConfigChange {
+        name,
+        operation: controller::ConfigOperation::Delete.into(),
+        value: None,
+    });
+    let alteration = controller::ConfigAlteration {
+        resource_type: resource_type(scope).into(),
+        resource_name,
+        changes: set.chain(unset).collect(),
+    };
+    if let Some(own) = node.own_configs.get()
+        && let Err(message) = own.check(alteration.clone(), false).await
+    {
+        return Err(AdminError::invalid(&message, "nothing was changed"));
+    }
+    let command = controller::AlterConfigs {
+        validate_only: request.validate_only,
+        replace_all: false,
+        resources: vec![alteration],
+    };
+    let reply = node.changes.submit(&by.principal, command).await?;
+    let altered = reply.resources.into_iter().try_for_each(|one| outcome(one.error_code, one.message));
+    altered
+        .map_err(|error| AdminError::from(error).with_hint("'ottla config reference' lists all properties"))
+}
+
+fn resource_type(scope: ConfigScope) -> ResourceType {
+    match scope {
+        ConfigScope::Topic => ResourceType::Topic,
+        ConfigScope::Broker | ConfigScope::Cluster => ResourceType::Broker,
+        ConfigScope::Group => ResourceType::Group,
+        ConfigScope::ClientMetrics => ResourceType::ClientMetrics,
+        ConfigScope::Unspecified => ResourceType::Unspecified,
+    }
+}
+
+/// Kafka's number of the type.
+fn type_number(scope: ConfigScope) -> i8 {
+    i8::try_from(i32::from(resource_type(scope))).unwrap_or_default()
+}
+
+fn resource_name(scope: ConfigScope, name: &str) -> Result<String, AdminError> {
+    match scope {
+        // To the controller no name means all brokers.
+        ConfigScope::Broker if name.is_empty() => {
+            Err(AdminError::invalid("no broker specified", "to change all brokers, use the cluster scope"))
+        }
+        ConfigScope::Cluster => Ok(String::new()),
+        ConfigScope::Unspecified => {
+            Err(AdminError::invalid("no scope specified", "specify a topic, broker or group"))
+        }
+        _ => Ok(name.to_owned()),
+    }
+}
+
+/// A property, with words in place of Kafka's numbers.
+pub(crate) fn shown(config: DescribedConfig) -> proto::Config {
+    proto::Config {
+        name: config.name,
+        value: config.value,
+        source: source_name(config.source).to_owned(),
+        read_only: config.read_only,
+        sensitive: config.sensitive,
+        r#type: type_name(config.config_type).to_owned(),
+        documentation: config.documentation.to_string(),
+    }
+}
+
+/// What the `source` of a setting is called.
+pub(crate) fn source_name(source: i8) -> &'static str {
+    match source {
+        1 => "topic",
+        2 => "broker",
+        3 => "cluster",
+        4 => "static",
+        7 => "client-metrics",
+        8 => "group",
+        _ => "default",
+    }
+}
+
+/// What the `type` of a setting is called.
+pub(crate) fn type_name(code: i8) -> &'static str {
+    match code {
+        1 => "boolean",
+        2 => "string",
+        3 => "int",
+        4 => "short",
+        5 => "long",
+        6 => "double",
+        7 => "list",
+        8 => "class",
+        9 => "password",
+        _ => "unknown",
+    }
+}

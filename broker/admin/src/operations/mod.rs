@@ -1,0 +1,34 @@
+//! What administrators can do, as plain functions. The gRPC service and the console only translate requests and errors.
+//!
+//! Each function checks the rights of its [`Requester`] itself. It answers from the node's own metadata image, or has the active
+//! controller carry out a change. The rules that also hold for Kafka clients are in [`ottla_api::operations`].
+//!
+//! | module | contents |
+//! |---|---|
+//! | `node` | what operations use of a node |
+//! | `rights` | who asks, and what they may do |
+//! | `changes` | the way of every change: quota, controller, audit log, wait |
+//! | `audit` | the words of the audit log |
+//! | `error` | why an operation failed |
+//! | `topics`, `configs`, `partitions`, `acls`, `users`, `quotas`, `tokens`, `cluster`, `features`, `quorum` | the operations, one file for each subject |
+
+pub(crate) mod acls;
+mod audit;
+mod changes;
+pub(crate) mod cluster;
+pub(crate) mod configs;
+mod error;
+pub(crate) mod features;
+mod node;
+pub(crate) mod partitions;
+pub(crate) mod quorum;
+pub(crate) mod quotas;
+mod rights;
+pub(crate) mod tokens;
+pub(crate) mod topics;
+pub(crate) mod users;
+
+pub(crate) use self::changes::Changes;
+pub(crate) use self::error::{AdminError, Kind, NO_RIGHT_HINT, permit};
+pub(crate) use self::node::Node;
+pub(crate) use self::rights::Requester;
