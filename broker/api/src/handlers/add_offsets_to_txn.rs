@@ -13,15 +13,11 @@ use ottla_metadata::internal_topics::CONSUMER_OFFSETS;
 use ottla_wire::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
 use super::authorization::Operation;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
+use crate::context::BrokerContext;
 
-pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
-    call: Call,
-    request: AddOffsetsToTxnRequest,
-) -> Answer {
-    let context = Arc::clone(&dispatcher.context);
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: AddOffsetsToTxnRequest) -> Answer {
+    let context = Arc::clone(context);
     let version = call.version;
     let access = context.access(&call);
     let permitted = access

@@ -21,7 +21,7 @@ use ottla_wire::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse
 use ottla_wire::text::Text;
 
 use super::authorization::{Access, Operation};
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 use crate::quotas::WriteCharge;
 
@@ -51,13 +51,8 @@ impl From<Transaction> for Asked {
     }
 }
 
-pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
-    call: Call,
-    request: AddPartitionsToTxnRequest,
-) -> Answer {
-    let context = Arc::clone(&dispatcher.context);
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: AddPartitionsToTxnRequest) -> Answer {
+    let context = Arc::clone(context);
     let version = call.version;
     if version < MANY_FROM {
         let asked = Asked {

@@ -12,17 +12,12 @@ use ottla_wire::text::Text;
 
 use super::authorization::REFUSED;
 use super::forward::patience;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 use crate::operations::{controller, permissions};
 
-pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
-    call: Call,
-    request: AddRaftVoterRequest,
-) -> Answer {
-    let context = Arc::clone(&dispatcher.context);
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: AddRaftVoterRequest) -> Answer {
+    let context = Arc::clone(context);
     if let Err(code) = context.access(&call).cluster(permissions::CHANGE_QUORUM) {
         return call.ready(&AddRaftVoterResponse {
             error_code: code.code(),

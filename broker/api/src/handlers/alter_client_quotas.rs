@@ -12,17 +12,12 @@ use ottla_wire::text::Text;
 
 use super::authorization::REFUSED;
 use super::forward::{REQUEST_TIMEOUT, code_of, message_of, submit};
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 use crate::operations::permissions;
 
-pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
-    call: Call,
-    request: AlterClientQuotasRequest,
-) -> Answer {
-    let context = Arc::clone(&dispatcher.context);
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: AlterClientQuotasRequest) -> Answer {
+    let context = Arc::clone(context);
     if let Err(code) = context.access(&call).cluster(permissions::ALTER_QUOTAS) {
         return call.ready(&refuse_all(&request, code, REFUSED));
     }

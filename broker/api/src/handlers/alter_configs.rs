@@ -1,24 +1,22 @@
 //! AlterConfigs 0-2: replaces all settings of a resource. Clients since Kafka 2.3 change single settings instead.
 
+use std::sync::Arc;
+
 use ottla_wire::messages::alter_configs_response::Response;
 use ottla_wire::messages::{AlterConfigsRequest, AlterConfigsResponse};
 
 use super::config_changes::{Alteration, Altered, Change, Mode, alter_and_answer};
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
+use crate::context::BrokerContext;
 
-pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
-    call: Call,
-    request: AlterConfigsRequest,
-) -> Answer {
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: AlterConfigsRequest) -> Answer {
     let mode = Mode { validate_only: request.validate_only, replace_all: true };
     let alterations = request.resources.into_iter().map(|resource| Alteration {
         resource_type: resource.resource_type,
         resource_name: resource.resource_name,
         changes: resource.configs.into_iter().map(|config| Change::set(config.name, config.value)).collect(),
     });
-    alter_and_answer(dispatcher, call, alterations.collect(), mode, |altered| AlterConfigsResponse {
+    alter_and_answer(context, call, alterations.collect(), mode, |altered| AlterConfigsResponse {
         responses: altered.map(to_response).collect(),
         ..Default::default()
     })

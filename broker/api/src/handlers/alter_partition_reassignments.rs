@@ -10,7 +10,7 @@ use ottla_wire::text::Text;
 
 use super::authorization::REFUSED;
 use super::forward::{check_flat, message_of, number_of, patience, submit};
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 use crate::operations::permissions;
 
@@ -18,12 +18,11 @@ use crate::operations::permissions;
 const FACTOR_FROM: i16 = 1;
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
+    context: &Arc<BrokerContext>,
     call: Call,
     request: AlterPartitionReassignmentsRequest,
 ) -> Answer {
-    let context = Arc::clone(&dispatcher.context);
+    let context = Arc::clone(context);
     let version = call.version;
     if let Err(code) = context.access(&call).cluster(permissions::ALTER_REASSIGNMENTS) {
         let mut response = AlterPartitionReassignmentsResponse::default();

@@ -1,21 +1,23 @@
 //! AlterReplicaLogDirs 1-2: moves replicas of this broker to other log directories (KIP-113). It answers when the moves have
 //! begun; DescribeLogDirs shows their progress.
 
+use std::sync::Arc;
+
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::alter_replica_log_dirs_response::{Partition, Result as Moved};
 use ottla_wire::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
 
 use super::authorization::Operation;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
+use crate::context::BrokerContext;
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
+    context: &Arc<BrokerContext>,
     call: Call,
     request: AlterReplicaLogDirsRequest,
 ) -> Answer {
-    let replicas = &dispatcher.context.replicas;
-    let permitted = dispatcher.context.access(&call).cluster(Operation::Alter);
+    let replicas = &context.replicas;
+    let permitted = context.access(&call).cluster(Operation::Alter);
     let mut results: Vec<Moved> = Vec::new();
     for directory in &request.dirs {
         for topic in &directory.topics {

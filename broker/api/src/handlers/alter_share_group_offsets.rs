@@ -15,16 +15,15 @@ use uuid::Uuid;
 
 use super::authorization::{Access, Operation};
 use super::lists::{each_once, together};
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
+    context: &Arc<BrokerContext>,
     call: Call,
     request: AlterShareGroupOffsetsRequest,
 ) -> Answer {
-    let context = Arc::clone(&dispatcher.context);
+    let context = Arc::clone(context);
     let (at, topics) = (call.clone(), each_partition_once(request.topics));
     call.exclusive(async move {
         match alter(&context, &at, request.group_id, topics).await {

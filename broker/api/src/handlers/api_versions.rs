@@ -5,13 +5,16 @@
 //! (KIP-511). We advertise Produce from version 0 but refuse 0 to 2, because librdkafka before 2.8 derives its support for
 //! compression from this range (KAFKA-18659).
 
+use std::sync::Arc;
+
 use ottla_wire::api::ApiKey;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::api_versions_response::{ApiKey as Entry, FinalizedFeature, SupportedFeature};
 use ottla_wire::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use ottla_wire::text::Text;
 
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call, Client};
+use crate::context::BrokerContext;
 
 /// From this version on a client names its software, and the name is checked.
 const NAMED_FROM: i16 = 3;
@@ -21,7 +24,7 @@ const NAME_LENGTH_MAX: usize = 128;
 const NO_NODE: i32 = -1;
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
+    context: &Arc<BrokerContext>,
     client: &mut Client,
     call: Call,
     request: ApiVersionsRequest,
@@ -35,16 +38,15 @@ pub(super) fn handle(
         }
         client.software = Some((kept(name), kept(version)));
     }
-    let image = dispatcher.context.image.current();
-    let here = (image.cluster_id(), dispatcher.context.options.node_id);
+    let image = context.image.current();
+    let here = (image.cluster_id(), context.options.node_id);
     if let Err(code) = check_meant(request.cluster_id.as_deref(), request.node_id, here, client.is_signing_in)
     {
         response.error_code = code.code();
         return call.ready(&response);
     }
     response.api_keys = served(call.version);
-    response.supported_features = dispatcher
-        .context
+    response.supported_features = context
         .features
         .iter()
         // Before version 4 a client does not understand a least level of 0.

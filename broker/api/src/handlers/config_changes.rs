@@ -17,7 +17,7 @@ use ottla_wire::text::Text;
 
 use super::authorization::{Access, Permitted, REFUSED};
 use super::forward::{Requester, check_resources, code_of, submit_in_turn};
-use super::{Answer, Call, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 use crate::loggers;
 use crate::operations::permissions;
@@ -111,7 +111,7 @@ pub(super) struct Altered {
 
 /// Alters resources and answers; the connection's next request waits, and sees what was changed.
 pub(super) fn alter_and_answer<Response: Message>(
-    dispatcher: &Dispatcher,
+    context: &Arc<BrokerContext>,
     call: Call,
     alterations: Vec<Alteration>,
     mode: Mode,
@@ -120,7 +120,7 @@ pub(super) fn alter_and_answer<Response: Message>(
     let mut throttle_time_ms = 0;
     let (api_key, version) = (call.api_key, call.version);
     let admitted = check_resources(alterations.iter().map(|one| one.changes.len())).and_then(|()| {
-        let charged = charge(&dispatcher.context, &call, &alterations, mode);
+        let charged = charge(context, &call, &alterations, mode);
         throttle_time_ms = charged.unwrap_or_else(|wait_ms| wait_ms);
         charged.map_err(|_| (ErrorCode::ThrottlingQuotaExceeded, Text::from_static(OVER_QUOTA)))
     });
@@ -133,7 +133,7 @@ pub(super) fn alter_and_answer<Response: Message>(
         });
         return tell_later(call.ready(&to_response(&mut refused)), api_key, version, throttle_time_ms);
     }
-    let (context, requester) = (Arc::clone(&dispatcher.context), Requester::from(&call));
+    let (context, requester) = (Arc::clone(context), Requester::from(&call));
     let access = context.access(&call);
     let by = Arc::clone(&call.principal);
     let answer = call.exclusive(async move {

@@ -1,5 +1,7 @@
 //! ConsumerGroupDescribe 0-1: describes consumer groups as their coordinator sees them (KIP-848).
 
+use std::sync::Arc;
+
 use ottla_coordinator::group::ConsumerGroupDescription;
 use ottla_metadata::features::GROUP_VERSION;
 use ottla_wire::error_code::ErrorCode;
@@ -8,16 +10,15 @@ use ottla_wire::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeRe
 use super::authorization::Operation;
 use super::groups::ResponseBudget;
 use super::lists::each_once;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
+use crate::context::BrokerContext;
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
+    context: &Arc<BrokerContext>,
     call: Call,
     mut request: ConsumerGroupDescribeRequest,
 ) -> Answer {
     each_once(&mut request.group_ids, Clone::clone);
-    let context = &dispatcher.context;
     let is_served = context.image.current().feature_level(GROUP_VERSION) > 0;
     let access = context.access(&call);
     let mut budget = ResponseBudget::default();

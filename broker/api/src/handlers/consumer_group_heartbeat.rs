@@ -12,16 +12,14 @@ use ottla_wire::messages::ConsumerGroupHeartbeatRequest;
 
 use super::authorization::Operation;
 use super::groups::client_of;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
+    context: &Arc<BrokerContext>,
     call: Call,
     request: ConsumerGroupHeartbeatRequest,
 ) -> Answer {
-    let context = &dispatcher.context;
     if context.image.current().feature_level(GROUP_VERSION) == 0 {
         return call.ready(&ConsumerHeartbeatReply::failed(ErrorCode::UnsupportedVersion).into_response());
     }

@@ -10,7 +10,7 @@ use ottla_wire::messages::{CreateDelegationTokenRequest, CreateDelegationTokenRe
 use ottla_wire::text::Text;
 
 use super::delegation_tokens::{carry_out, tokens};
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 use crate::operations::tokens::owner as owner_of;
 
@@ -18,12 +18,11 @@ use crate::operations::tokens::owner as owner_of;
 const USER: &str = "User";
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
+    context: &Arc<BrokerContext>,
     call: Call,
     request: CreateDelegationTokenRequest,
 ) -> Answer {
-    let context = Arc::clone(&dispatcher.context);
+    let context = Arc::clone(context);
     let owner = match &request.owner_principal_name {
         Some(name) if !name.is_empty() => Owner {
             kind: request.owner_principal_type.as_deref().unwrap_or_default().to_owned(),

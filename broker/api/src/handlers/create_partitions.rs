@@ -11,19 +11,14 @@ use ottla_wire::text::Text;
 
 use super::authorization::{Operation, REFUSED};
 use super::forward::{QUOTA_EXCEEDED, Requester, check_resources, patience, submit_in_turn};
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 use crate::quotas::changes;
 
 /// From this version on a client knows THROTTLING_QUOTA_EXCEEDED.
 const STRICT_QUOTA_FROM: i16 = 3;
 
-pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
-    call: Call,
-    request: CreatePartitionsRequest,
-) -> Answer {
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: CreatePartitionsRequest) -> Answer {
     let items =
         |topic: &Asked| topic.assignments.iter().flatten().map(|one| 1 + one.broker_ids.len()).sum::<usize>();
     if let Err((code, message)) = check_resources(request.topics.iter().map(items)) {
@@ -34,7 +29,7 @@ pub(super) fn handle(
         });
         return call.ready(&CreatePartitionsResponse { results: refused.collect(), ..Default::default() });
     }
-    let (context, requester) = (Arc::clone(&dispatcher.context), Requester::from(&call));
+    let (context, requester) = (Arc::clone(context), Requester::from(&call));
     let mut request = request;
     let forbidden = context
         .access(&call)

@@ -15,7 +15,7 @@ use uuid::Uuid;
 use super::authorization::{Access, Operation, REFUSED};
 use super::forward::{QUOTA_EXCEEDED, check_resources, patience};
 use super::topic_creation::{TopicCreation, WithinQuota};
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 
 /// From this version on a client knows THROTTLING_QUOTA_EXCEEDED.
@@ -25,12 +25,7 @@ const DESCRIBED_MAX: usize = 1_000;
 /// From this version on the answer carries the topic's configs and counts.
 const DESCRIBES_FROM: i16 = 5;
 
-pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
-    call: Call,
-    request: CreateTopicsRequest,
-) -> Answer {
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: CreateTopicsRequest) -> Answer {
     if let Err((code, message)) = check_resources(request.topics.iter().map(items)) {
         let refused = request.topics.into_iter().map(|topic| Topic {
             name: topic.name,
@@ -40,7 +35,7 @@ pub(super) fn handle(
         });
         return call.ready(&CreateTopicsResponse { topics: refused.collect(), ..Default::default() });
     }
-    let context = Arc::clone(&dispatcher.context);
+    let context = Arc::clone(context);
     let version = call.version;
     let mut request = request;
     let access = context.access(&call);

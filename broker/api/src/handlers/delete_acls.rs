@@ -11,17 +11,12 @@ use ottla_wire::messages::{DeleteAclsRequest, DeleteAclsResponse};
 use ottla_wire::text::Text;
 
 use super::forward::{REQUEST_TIMEOUT, code_of, message_of, submit};
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 use crate::operations::permissions;
 
-pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
-    call: Call,
-    request: DeleteAclsRequest,
-) -> Answer {
-    let context = Arc::clone(&dispatcher.context);
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: DeleteAclsRequest) -> Answer {
+    let context = Arc::clone(context);
     let count = request.filters.len();
     if let Err(error) = permissions::alter_acls(&context.access(&call), context.authorizer.as_deref()) {
         let (code, message): (ErrorCode, String) = error.into();

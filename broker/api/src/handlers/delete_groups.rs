@@ -11,19 +11,14 @@ use ottla_wire::text::Text;
 use super::authorization::Operation;
 use super::delete_share_group_offsets;
 use super::lists::each_once;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 
 /// Groups that one request can delete. Each deletion waits until all replicas have it.
 const GROUPS_MAX: usize = 10_000;
 
-pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
-    call: Call,
-    request: DeleteGroupsRequest,
-) -> Answer {
-    let context = Arc::clone(&dispatcher.context);
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: DeleteGroupsRequest) -> Answer {
+    let context = Arc::clone(context);
     let (group_ids, excess) = within_limit(request.groups_names);
     let at = call.clone();
     call.exclusive(async move {

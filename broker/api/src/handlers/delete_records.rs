@@ -16,7 +16,7 @@ use ottla_wire::text::Text;
 
 use super::authorization::{Access, Operation};
 use super::lists::together;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 
 /// A partition of which not every replica has moved its start.
@@ -27,16 +27,11 @@ struct Open {
     target: i64,
 }
 
-pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
-    call: Call,
-    request: DeleteRecordsRequest,
-) -> Answer {
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: DeleteRecordsRequest) -> Answer {
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let asked = offsets_once(request.topics);
     let waiter = Waiter::new(asked.values().map(IndexMap::len).sum());
-    let context = Arc::clone(&dispatcher.context);
+    let context = Arc::clone(context);
     let (access, asker) = (context.access(&call), Asker::from(&call));
     call.exclusive(async move {
         let (mut response, mut open) = (DeleteRecordsResponse::default(), Vec::new());

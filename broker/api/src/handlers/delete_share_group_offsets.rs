@@ -18,16 +18,15 @@ use uuid::Uuid;
 use super::alter_share_group_offsets::change;
 use super::authorization::Operation;
 use super::lists::each_once;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
+    context: &Arc<BrokerContext>,
     call: Call,
     request: DeleteShareGroupOffsetsRequest,
 ) -> Answer {
-    let context = Arc::clone(&dispatcher.context);
+    let context = Arc::clone(context);
     let at = call.clone();
     let mut names = request.topics.into_iter().map(|topic| topic.topic_name).collect();
     // A name of one byte can take thousands of writes.

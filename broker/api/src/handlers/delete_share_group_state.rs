@@ -1,20 +1,22 @@
 //! DeleteShareGroupState 0: deletes the state of share-partitions that a group no longer needs (KIP-932). Only brokers send it.
 //! Each share-partition gets its own result.
 
+use std::sync::Arc;
+
 use ottla_coordinator::share_state::Command;
 use ottla_wire::messages::delete_share_group_state_response::{Partition, Result as Topic};
 use ottla_wire::messages::{DeleteShareGroupStateRequest, DeleteShareGroupStateResponse};
 
 use super::share_state_requests::{StateRequest, told};
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
+use crate::context::BrokerContext;
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
+    context: &Arc<BrokerContext>,
     call: Call,
     request: DeleteShareGroupStateRequest,
 ) -> Answer {
-    let state = StateRequest::new(dispatcher, &call, request.group_id);
+    let state = StateRequest::new(context, &call, request.group_id);
     call.waiting(async move {
         let mut results = Vec::with_capacity(request.topics.len());
         for topic in request.topics {

@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use super::authorization::{Operation, REFUSED};
 use super::forward::{QUOTA_EXCEEDED, Requester, check_resources, patience, submit_in_turn};
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 use crate::quotas::changes;
 
@@ -22,13 +22,8 @@ const STRICT_QUOTA_FROM: i16 = 5;
 /// From this version on a topic may be named by its id.
 const BY_ID_FROM: i16 = 6;
 
-pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
-    call: Call,
-    request: DeleteTopicsRequest,
-) -> Answer {
-    let (context, requester) = (Arc::clone(&dispatcher.context), Requester::from(&call));
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: DeleteTopicsRequest) -> Answer {
+    let (context, requester) = (Arc::clone(context), Requester::from(&call));
     let mut asked: Vec<_> = if call.version >= BY_ID_FROM {
         request.topics.iter().map(|topic| named(topic.name.as_ref(), topic.topic_id)).collect()
     } else {

@@ -1,6 +1,7 @@
 //! DescribeAcls 1-3: returns the ACLs that match a filter, grouped by resource pattern.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use ottla_metadata::acl::{Acl, AclResourceType, PatternType};
 use ottla_metadata::decide::acl_filter;
@@ -10,17 +11,12 @@ use ottla_wire::messages::describe_acls_response::{Acl as Rule, Resource};
 use ottla_wire::messages::{DescribeAclsRequest, DescribeAclsResponse};
 use ottla_wire::text::Text;
 
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 use crate::operations::permissions;
 
-pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
-    call: Call,
-    request: DescribeAclsRequest,
-) -> Answer {
-    let response = match describe(&dispatcher.context, &call, request) {
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: DescribeAclsRequest) -> Answer {
+    let response = match describe(context, &call, request) {
         Ok(resources) => DescribeAclsResponse { resources, error_message: None, ..Default::default() },
         Err((code, message)) => DescribeAclsResponse {
             error_code: code.code(),

@@ -1,5 +1,7 @@
 //! DescribeClientQuotas 0-1: returns the limits of users, client ids and addresses that match a filter (KIP-546).
 
+use std::sync::Arc;
+
 use ottla_metadata::decide::{QuotaFilter, Refusal, describe_client_quotas};
 use ottla_metadata::image::MetadataImage;
 use ottla_wire::messages::describe_client_quotas_response::{Entity, Entry, Value};
@@ -7,16 +9,15 @@ use ottla_wire::messages::{DescribeClientQuotasRequest, DescribeClientQuotasResp
 use ottla_wire::text::Text;
 
 use super::authorization::REFUSED;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
+use crate::context::BrokerContext;
 use crate::operations::permissions;
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
+    context: &Arc<BrokerContext>,
     call: Call,
     request: DescribeClientQuotasRequest,
 ) -> Answer {
-    let context = &dispatcher.context;
     let permitted = context.access(&call).cluster(permissions::DESCRIBE_QUOTAS);
     let described = permitted
         .map_err(|code| Refusal::new(code, REFUSED))

@@ -1,25 +1,21 @@
 //! DescribeCluster 0-2: lists the brokers and, if the client asks for them, the fenced ones too.
 
+use std::sync::Arc;
+
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::describe_cluster_response::Broker;
 use ottla_wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use ottla_wire::text::Text;
 
 use super::authorization::OPERATIONS_OMITTED;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 
 /// The only endpoints that this listener tells of: brokers.
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
-    call: Call,
-    request: DescribeClusterRequest,
-) -> Answer {
-    let context = &dispatcher.context;
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: DescribeClusterRequest) -> Answer {
     if request.endpoint_type != BROKERS {
         let (code, message) = if request.endpoint_type == CONTROLLERS {
             (ErrorCode::MismatchedEndpointType, "this listener describes only brokers; controllers use gRPC")

@@ -2,6 +2,7 @@
 //! the value comes from, and which other settings could override it.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use ottla_metadata::config::{self, ConfigSource, ConfigType, DescribedConfig};
 use ottla_metadata::image::{BrokerId, MetadataImage};
@@ -14,7 +15,7 @@ use ottla_wire::text::Text;
 use super::authorization::{Operation, REFUSED};
 use super::config_changes::{BROKER_LOGGER, own_loggers};
 use super::lists::together;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 use crate::loggers;
 
@@ -24,13 +25,7 @@ const CONFIGS_MAX: usize = 400_000;
 /// A property counts once more for so many bytes of its values. A topic with a short name can have very long lists of throttled replicas.
 const VALUE_BYTES_PER_CONFIG: usize = 128;
 
-pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
-    call: Call,
-    request: DescribeConfigsRequest,
-) -> Answer {
-    let context = &dispatcher.context;
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: DescribeConfigsRequest) -> Answer {
     let image = context.image.current();
     let access = context.access(&call);
     // An empty list asks for everything, as none does.

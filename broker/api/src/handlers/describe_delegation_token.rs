@@ -2,6 +2,7 @@
 //! that it may see.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 
 use ottla_metadata::credentials::{DelegationToken, Principal as Owner};
 use ottla_wire::error_code::ErrorCode;
@@ -10,17 +11,16 @@ use ottla_wire::messages::{DescribeDelegationTokenRequest, DescribeDelegationTok
 use ottla_wire::text::Text;
 
 use super::delegation_tokens::tokens;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 use crate::operations::tokens::Tokens;
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
+    context: &Arc<BrokerContext>,
     call: Call,
     request: DescribeDelegationTokenRequest,
 ) -> Answer {
-    let response = match describe(&dispatcher.context, &call, request) {
+    let response = match describe(context, &call, request) {
         Ok(tokens) => DescribeDelegationTokenResponse { tokens, ..Default::default() },
         Err(code) => DescribeDelegationTokenResponse { error_code: code.code(), ..Default::default() },
     };

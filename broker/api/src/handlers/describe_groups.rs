@@ -1,21 +1,19 @@
 //! DescribeGroups 0-6: describes groups as their coordinator sees them.
 
+use std::sync::Arc;
+
 use ottla_wire::messages::describe_groups_response::Group;
 use ottla_wire::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
 
 use super::authorization::{OPERATIONS_OMITTED, Operation};
 use super::groups::ResponseBudget;
 use super::lists::each_once;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
+use crate::context::BrokerContext;
 
-pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
-    call: Call,
-    mut request: DescribeGroupsRequest,
-) -> Answer {
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, mut request: DescribeGroupsRequest) -> Answer {
     each_once(&mut request.groups, Clone::clone);
-    let access = dispatcher.context.access(&call);
+    let access = context.access(&call);
     let with_operations = request.include_authorized_operations;
     let mut budget = ResponseBudget::default();
     let groups = request
@@ -23,7 +21,7 @@ pub(super) fn handle(
         .into_iter()
         .map(|group_id| {
             let described = access.group(Operation::Describe, &group_id).and_then(|()| {
-                budget.describe(&dispatcher.context.groups, &group_id, |machine| machine.describe(&group_id))
+                budget.describe(&context.groups, &group_id, |machine| machine.describe(&group_id))
             });
             match described {
                 Ok(description) => Group {

@@ -13,19 +13,14 @@ use ottla_wire::text::Text;
 
 use super::authorization::Operation;
 use super::lists::partitions_together;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 
 /// Size of a disk of which nothing is known.
 const UNKNOWN_BYTES: i64 = -1;
 
-pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
-    call: Call,
-    request: DescribeLogDirsRequest,
-) -> Answer {
-    let context = Arc::clone(&dispatcher.context);
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: DescribeLogDirsRequest) -> Answer {
+    let context = Arc::clone(context);
     if let Err(code) = context.access(&call).cluster(Operation::Describe) {
         // Versions without the field: an empty list says it all.
         return call.ready(&DescribeLogDirsResponse { error_code: code.code(), ..Default::default() });

@@ -10,16 +10,10 @@ use ottla_wire::text::Text;
 
 use super::authorization::{Access, Operation};
 use super::lists::partitions_together;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 
-pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
-    call: Call,
-    request: DescribeProducersRequest,
-) -> Answer {
-    let context = &dispatcher.context;
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: DescribeProducersRequest) -> Answer {
     let access = context.access(&call);
     let asked = request.topics.into_iter().map(|topic| (topic.name, topic.partition_indexes));
     let topics = partitions_together(asked)

@@ -15,24 +15,19 @@ use uuid::Uuid;
 
 use super::authorization::{Operation, REFUSED};
 use super::lists::each_once;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 
 /// The only log that a quorum keeps, by the name that clients know it by; it has one partition.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
-pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
-    call: Call,
-    mut request: DescribeQuorumRequest,
-) -> Answer {
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, mut request: DescribeQuorumRequest) -> Answer {
     // Each partition of the one topic is told with every voter: named once, answered once.
     each_once(&mut request.topics, |topic| topic.topic_name.clone());
     for topic in &mut request.topics {
         each_once(&mut topic.partitions, |partition| partition.partition_index);
     }
-    let context = Arc::clone(&dispatcher.context);
+    let context = Arc::clone(context);
     if let Err(code) = context.access(&call).cluster(Operation::Describe) {
         return call.ready(&DescribeQuorumResponse {
             error_code: code.code(),

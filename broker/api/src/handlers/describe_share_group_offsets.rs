@@ -17,19 +17,18 @@ use uuid::Uuid;
 use super::authorization::{Access, Operation};
 use super::groups::{PARTITION_BYTES, ResponseBudget};
 use super::lists::{partitions_together, together};
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 
 /// Share-partitions that are asked for at a time.
 const QUESTIONS_AT_ONCE: usize = 32;
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
+    context: &Arc<BrokerContext>,
     call: Call,
     request: DescribeShareGroupOffsetsRequest,
 ) -> Answer {
-    let context = Arc::clone(&dispatcher.context);
+    let context = Arc::clone(context);
     let at = call.clone();
     let asked = request.groups.into_iter().map(|asked| (asked.group_id.clone(), asked));
     // Who asks for everything of a group in one place asks for everything.

@@ -1,6 +1,8 @@
 //! DescribeTopicPartitions 0: lists topics by name and their partitions, one page at a time, with the eligible leader replicas
 //! (KIP-966).
 
+use std::sync::Arc;
+
 use ottla_metadata::image::{BrokerId, MetadataImage, PartitionImage, TopicImage};
 use ottla_metadata::internal_topics;
 use ottla_wire::error_code::ErrorCode;
@@ -10,16 +12,15 @@ use ottla_wire::text::Text;
 use uuid::Uuid;
 
 use super::authorization::Operation;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
+use crate::context::BrokerContext;
 use crate::context::{node_in, offline_replicas};
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
+    context: &Arc<BrokerContext>,
     call: Call,
     request: DescribeTopicPartitionsRequest,
 ) -> Answer {
-    let context = &dispatcher.context;
     let image = context.image.current();
     let limit = usize::try_from(request.response_partition_limit)
         .unwrap_or(0)

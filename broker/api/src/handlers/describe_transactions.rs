@@ -1,5 +1,7 @@
 //! DescribeTransactions 0: describes transactional ids that this broker coordinates (KIP-664).
 
+use std::sync::Arc;
+
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::describe_transactions_response::{Topic, TransactionState};
 use ottla_wire::messages::{DescribeTransactionsRequest, DescribeTransactionsResponse};
@@ -7,17 +9,15 @@ use ottla_wire::text::Text;
 
 use super::authorization::{Access, Operation};
 use super::lists::each_once;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
+    context: &Arc<BrokerContext>,
     call: Call,
     mut request: DescribeTransactionsRequest,
 ) -> Answer {
     each_once(&mut request.transactional_ids, Clone::clone);
-    let context = &dispatcher.context;
     let access = context.access(&call);
     let ids = request.transactional_ids.into_iter();
     let transaction_states = ids.map(|id| describe(context, &access, id)).collect();

@@ -1,5 +1,7 @@
 //! DescribeUserScramCredentials 0: lists the users that have SCRAM passwords, but never the passwords (KIP-554).
 
+use std::sync::Arc;
+
 use ottla_metadata::decide::{DescribedScramUser, describe_scram_users};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::describe_user_scram_credentials_response::{CredentialInfo, Result as Described};
@@ -7,16 +9,15 @@ use ottla_wire::messages::{DescribeUserScramCredentialsRequest, DescribeUserScra
 use ottla_wire::text::Text;
 
 use super::authorization::REFUSED;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
+use crate::context::BrokerContext;
 use crate::operations::permissions;
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
+    context: &Arc<BrokerContext>,
     call: Call,
     request: DescribeUserScramCredentialsRequest,
 ) -> Answer {
-    let context = &dispatcher.context;
     if let Err(code) = context.access(&call).cluster(permissions::DESCRIBE_USERS) {
         return call.ready(&DescribeUserScramCredentialsResponse {
             error_code: code.code(),

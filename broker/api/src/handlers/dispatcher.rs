@@ -23,7 +23,7 @@ pub(crate) const SPAN_TARGET: &str = "ottla::span";
 /// Routes requests to handlers; shared by all connections.
 pub struct Dispatcher {
     /// What handlers use.
-    pub context: Arc<BrokerContext>,
+    pub(super) context: Arc<BrokerContext>,
     /// See [`ITEMS_MAX`].
     items_max: usize,
 }
@@ -31,9 +31,10 @@ pub struct Dispatcher {
 /// Items that all lists of one request may have together.
 const ITEMS_MAX: &str = "ottla.request.items.max";
 
-/// The one table: what stands here is advertised, routed and in the reference page.
+/// The one table: what stands here is advertised, routed and in the reference page. `client` marks the handlers that also get the
+/// connection's [`Client`].
 macro_rules! routes {
-    ($($key:ident => $module:ident($request:ident),)*) => {
+    ($($key:ident => $module:ident($request:ident $(, $client:ident)?),)*) => {
         /// All APIs that this broker serves, with all versions of `ottla_wire::api`.
         pub const SERVED: &[ApiKey] = &[$(ApiKey::$key,)*];
 
@@ -41,7 +42,7 @@ macro_rules! routes {
             fn route(&self, client: &mut Client, call: Call, decoder: &mut Decoder) -> Answer {
                 match call.api_key {
                     $(ApiKey::$key => match decode::<messages::$request>(&call, decoder) {
-                        Ok(request) => super::$module::handle(self, client, call, request),
+                        Ok(request) => super::$module::handle(&self.context, $({ let $client = client; $client },)? call, request),
                         Err(reason) => Answer::Close(reason),
                     },)*
                 }
@@ -51,10 +52,10 @@ macro_rules! routes {
 }
 
 routes! {
-    Produce => produce(ProduceRequest),
-    Fetch => fetch(FetchRequest),
+    Produce => produce(ProduceRequest, client),
+    Fetch => fetch(FetchRequest, client),
     ListOffsets => list_offsets(ListOffsetsRequest),
-    Metadata => metadata(MetadataRequest),
+    Metadata => metadata(MetadataRequest, client),
     OffsetCommit => offset_commit(OffsetCommitRequest),
     OffsetFetch => offset_fetch(OffsetFetchRequest),
     FindCoordinator => find_coordinator(FindCoordinatorRequest),
@@ -64,7 +65,7 @@ routes! {
     SyncGroup => sync_group(SyncGroupRequest),
     DescribeGroups => describe_groups(DescribeGroupsRequest),
     ListGroups => list_groups(ListGroupsRequest),
-    ApiVersions => api_versions(ApiVersionsRequest),
+    ApiVersions => api_versions(ApiVersionsRequest, client),
     CreateTopics => create_topics(CreateTopicsRequest),
     DeleteTopics => delete_topics(DeleteTopicsRequest),
     DeleteRecords => delete_records(DeleteRecordsRequest),
@@ -93,8 +94,8 @@ routes! {
     DescribeCluster => describe_cluster(DescribeClusterRequest),
     UnregisterBroker => unregister_broker(UnregisterBrokerRequest),
     UnregisterController => unregister_controller(UnregisterControllerRequest),
-    GetTelemetrySubscriptions => get_telemetry_subscriptions(GetTelemetrySubscriptionsRequest),
-    PushTelemetry => push_telemetry(PushTelemetryRequest),
+    GetTelemetrySubscriptions => get_telemetry_subscriptions(GetTelemetrySubscriptionsRequest, client),
+    PushTelemetry => push_telemetry(PushTelemetryRequest, client),
     ListConfigResources => list_config_resources(ListConfigResourcesRequest),
     SaslHandshake => sasl_handshake(SaslHandshakeRequest),
     SaslAuthenticate => sasl_authenticate(SaslAuthenticateRequest),
@@ -122,7 +123,7 @@ routes! {
     ),
     ShareGroupHeartbeat => share_group_heartbeat(ShareGroupHeartbeatRequest),
     ShareGroupDescribe => share_group_describe(ShareGroupDescribeRequest),
-    ShareFetch => share_fetch(ShareFetchRequest),
+    ShareFetch => share_fetch(ShareFetchRequest, client),
     ShareAcknowledge => share_acknowledge(ShareAcknowledgeRequest),
     InitializeShareGroupState => initialize_share_group_state(InitializeShareGroupStateRequest),
     ReadShareGroupState => read_share_group_state(ReadShareGroupStateRequest),

@@ -10,7 +10,7 @@ use ottla_wire::text::Text;
 
 use super::authorization::REFUSED;
 use super::forward::{check_flat, message_of, number_of, patience, submit};
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 use crate::operations::permissions;
 
@@ -18,13 +18,8 @@ use crate::operations::permissions;
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 
-pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
-    call: Call,
-    request: ElectLeadersRequest,
-) -> Answer {
-    let context = Arc::clone(&dispatcher.context);
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: ElectLeadersRequest) -> Answer {
+    let context = Arc::clone(context);
     if let Err(code) = context.access(&call).cluster(permissions::ELECT_LEADERS) {
         return call.ready(&refused(&request, code, REFUSED));
     }

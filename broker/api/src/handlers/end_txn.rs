@@ -9,13 +9,14 @@ use ottla_coordinator::transaction::{
 use ottla_wire::messages::{EndTxnRequest, EndTxnResponse};
 
 use super::authorization::Operation;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
+use crate::context::BrokerContext;
 
 /// From this version on each end raises the epoch.
 const VERSION_2_FROM: i16 = 5;
 
-pub(super) fn handle(dispatcher: &Dispatcher, _: &mut Client, call: Call, request: EndTxnRequest) -> Answer {
-    let context = Arc::clone(&dispatcher.context);
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: EndTxnRequest) -> Answer {
+    let context = Arc::clone(context);
     let version = call.version;
     if let Err(code) = context.access(&call).transactional_id(Operation::Write, &request.transactional_id) {
         return call.ready(&EndTxnResponse { error_code: code.code(), ..Default::default() });

@@ -23,7 +23,7 @@ use uuid::Uuid;
 
 use super::authorization::{Access, Operation, Permitted};
 use super::lists::{is_short, looked_at};
-use super::{Answer, Call, Client, Dispatcher, Response};
+use super::{Answer, Call, Client, Response};
 use crate::context::BrokerContext;
 use crate::network::FileRange;
 use crate::quotas::QuotaKind;
@@ -42,12 +42,12 @@ const SESSION_FROM: i16 = 7;
 const EARLY_PAUSE_MS_MAX: i32 = 500;
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
+    context: &Arc<BrokerContext>,
     client: &mut Client,
     call: Call,
     request: FetchRequest,
 ) -> Answer {
-    let context = Arc::clone(&dispatcher.context);
+    let context = Arc::clone(context);
     let mut fetch = translate(&context, &call, request);
     let is_follower = fetch.replica.is_some();
     if is_follower {

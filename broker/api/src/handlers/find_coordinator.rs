@@ -15,7 +15,7 @@ use ottla_wire::text::Text;
 use super::authorization::{Access, Operation, REFUSED, Resource};
 use super::lists::each_once;
 use super::topic_creation::TopicCreation;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 
 const GROUP: i8 = 0;
@@ -36,13 +36,11 @@ fn topic_of(key_type: i8) -> Option<&'static str> {
 }
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
+    context: &Arc<BrokerContext>,
     call: Call,
     mut request: FindCoordinatorRequest,
 ) -> Answer {
     each_once(&mut request.coordinator_keys, Clone::clone);
-    let context = &dispatcher.context;
     let missing = topic_of(request.key_type)
         .filter(|topic| context.image.current().topic_by_name(topic).is_none())
         .filter(|_| is_for_somebody(&context.access(&call), &request));

@@ -1,19 +1,21 @@
 //! GetTelemetrySubscriptions 0: tells a client which of its metrics to send, and how often (KIP-714).
 
+use std::sync::Arc;
+
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse};
 use ottla_wire::text::Text;
 
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call, Client};
+use crate::context::BrokerContext;
 use crate::telemetry::{COMPRESSION_TYPES, ClientAttributes};
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
+    context: &Arc<BrokerContext>,
     client: &mut Client,
     call: Call,
     request: GetTelemetrySubscriptionsRequest,
 ) -> Answer {
-    let context = &dispatcher.context;
     let telemetry = &context.telemetry;
     let image = context.image.current();
     let now_ms = context.grant.clock().monotonic_ms();

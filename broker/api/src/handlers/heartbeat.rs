@@ -1,20 +1,18 @@
 //! Heartbeat 0-4: keeps a member in its classic group and tells it about rebalances.
 
+use std::sync::Arc;
+
 use ottla_coordinator::group::Heartbeat;
 use ottla_wire::messages::{HeartbeatRequest, HeartbeatResponse};
 
 use super::authorization::Operation;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
+use crate::context::BrokerContext;
 
-pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
-    call: Call,
-    request: HeartbeatRequest,
-) -> Answer {
-    let permitted = dispatcher.context.access(&call).group(Operation::Read, &request.group_id);
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: HeartbeatRequest) -> Answer {
+    let permitted = context.access(&call).group(Operation::Read, &request.group_id);
     let command = Heartbeat::from_request(request);
-    let reply = dispatcher.context.groups.submit_if(&call.caller, permitted, command);
+    let reply = context.groups.submit_if(&call.caller, permitted, command);
     call.waiting(async move {
         let code = reply.await;
         HeartbeatResponse { error_code: code.code(), ..Default::default() }

@@ -1,14 +1,16 @@
 //! IncrementalAlterConfigs 0-1: sets, deletes, appends to and removes from single settings (KIP-339).
 
+use std::sync::Arc;
+
 use ottla_wire::messages::incremental_alter_configs_response::Response;
 use ottla_wire::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
 use super::config_changes::{Alteration, Altered, Change, Mode, alter_and_answer};
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
+use crate::context::BrokerContext;
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
+    context: &Arc<BrokerContext>,
     call: Call,
     request: IncrementalAlterConfigsRequest,
 ) -> Answer {
@@ -26,11 +28,9 @@ pub(super) fn handle(
             })
             .collect(),
     });
-    alter_and_answer(dispatcher, call, alterations.collect(), mode, |altered| {
-        IncrementalAlterConfigsResponse {
-            responses: altered.map(to_response).collect(),
-            ..Default::default()
-        }
+    alter_and_answer(context, call, alterations.collect(), mode, |altered| IncrementalAlterConfigsResponse {
+        responses: altered.map(to_response).collect(),
+        ..Default::default()
     })
 }
 

@@ -13,16 +13,11 @@ use ottla_wire::messages::{InitProducerIdRequest, InitProducerIdResponse};
 use ottla_wire::text::Text;
 
 use super::authorization::Operation;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 
-pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
-    call: Call,
-    mut request: InitProducerIdRequest,
-) -> Answer {
-    let context = Arc::clone(&dispatcher.context);
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, mut request: InitProducerIdRequest) -> Answer {
+    let context = Arc::clone(context);
     let access = context.access(&call);
     let permitted = match &request.transactional_id {
         Some(id) => access.transactional_id(Operation::Write, id),

@@ -1,20 +1,18 @@
 //! LeaveGroup 0-5: members leave a classic group; from version 3 on, several at once.
 
+use std::sync::Arc;
+
 use ottla_coordinator::group::Leave;
 use ottla_wire::messages::LeaveGroupRequest;
 
 use super::authorization::Operation;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
+use crate::context::BrokerContext;
 
-pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
-    call: Call,
-    request: LeaveGroupRequest,
-) -> Answer {
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: LeaveGroupRequest) -> Answer {
     let version = call.version;
-    let permitted = dispatcher.context.access(&call).group(Operation::Read, &request.group_id);
+    let permitted = context.access(&call).group(Operation::Read, &request.group_id);
     let command = Leave::from_request(request, version);
-    let reply = dispatcher.context.groups.submit_if(&call.caller, permitted, command);
+    let reply = context.groups.submit_if(&call.caller, permitted, command);
     call.waiting(async move { reply.await.into_response(version) })
 }

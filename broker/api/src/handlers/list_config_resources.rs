@@ -1,6 +1,8 @@
 //! ListConfigResources 0-1: lists the resources that have configs (KIP-1142). Version 0 was ListClientMetricsResources and lists
 //! only client metrics subscriptions.
 
+use std::sync::Arc;
+
 use ottla_metadata::config;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::list_config_resources_response::ConfigResource;
@@ -8,7 +10,8 @@ use ottla_wire::messages::{ListConfigResourcesRequest, ListConfigResourcesRespon
 use ottla_wire::text::Text;
 
 use super::authorization::Operation;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
+use crate::context::BrokerContext;
 
 /// From this version on the kinds are asked for.
 const KINDS_FROM: i16 = 1;
@@ -16,16 +19,15 @@ const KINDS_FROM: i16 = 1;
 const CLIENT_METRICS: i8 = 16;
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
+    context: &Arc<BrokerContext>,
     call: Call,
     request: ListConfigResourcesRequest,
 ) -> Answer {
     let kinds = if call.version < KINDS_FROM { vec![CLIENT_METRICS] } else { request.resource_types };
-    if let Err(code) = dispatcher.context.access(&call).cluster(Operation::DescribeConfigs) {
+    if let Err(code) = context.access(&call).cluster(Operation::DescribeConfigs) {
         return call.ready(&ListConfigResourcesResponse { error_code: code.code(), ..Default::default() });
     }
-    let image = dispatcher.context.image.current();
+    let image = context.image.current();
     let mut response = ListConfigResourcesResponse::default();
     match config::list_config_resources(&image, &kinds) {
         Some(found) => {

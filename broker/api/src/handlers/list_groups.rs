@@ -1,5 +1,7 @@
 //! ListGroups 0-5: lists the groups that this broker coordinates.
 
+use std::sync::Arc;
+
 use ottla_coordinator::group::GroupFilter;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::list_groups_response::Group;
@@ -7,17 +9,13 @@ use ottla_wire::messages::{ListGroupsRequest, ListGroupsResponse};
 
 use super::authorization::{Operation, Resource};
 use super::lists::each_once;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
+use crate::context::BrokerContext;
 
 /// Names of states, or types, at most: there are about ten.
 const FILTER_NAMES_MAX: usize = 1_000;
 
-pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
-    call: Call,
-    mut request: ListGroupsRequest,
-) -> Answer {
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, mut request: ListGroupsRequest) -> Answer {
     // Each coordinator looks for them; names of types and states are short.
     for names in [&mut request.states_filter, &mut request.types_filter] {
         each_once(names, Clone::clone);
@@ -27,9 +25,9 @@ pub(super) fn handle(
         }
     }
     let filter = GroupFilter { states: request.states_filter, types: request.types_filter };
-    let access = dispatcher.context.access(&call);
+    let access = context.access(&call);
     let sees_all = access.has_cluster(Operation::Describe);
-    let response = match dispatcher.context.groups.query_all(|machine| machine.list(&filter)) {
+    let response = match context.groups.query_all(|machine| machine.list(&filter)) {
         Ok(lists) => ListGroupsResponse {
             groups: lists
                 .into_iter()

@@ -15,7 +15,7 @@ use ottla_wire::text::Text;
 use tokio::runtime::Handle;
 
 use super::authorization::{Access, Operation};
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 
 /// After so much time, a client's search lets those of others go on.
@@ -41,18 +41,13 @@ const DEBUGGING_REPLICA_ID: i32 = -2;
 /// From this version on a client knows `OFFSET_NOT_AVAILABLE`.
 const NOT_AVAILABLE_FROM: i16 = 5;
 
-pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
-    call: Call,
-    request: ListOffsetsRequest,
-) -> Answer {
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: ListOffsetsRequest) -> Answer {
     let isolation =
         if request.isolation_level == 1 { Isolation::ReadCommitted } else { Isolation::ReadUncommitted };
     let is_consumer = request.replica_id < 0;
     let asking = Asking {
-        context: Arc::clone(&dispatcher.context),
-        access: dispatcher.context.access(&call),
+        context: Arc::clone(context),
+        access: context.access(&call),
         version: call.version,
         isolation: is_consumer.then_some(isolation),
         is_debugging: request.replica_id == DEBUGGING_REPLICA_ID,

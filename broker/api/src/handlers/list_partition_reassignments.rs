@@ -1,6 +1,7 @@
 //! ListPartitionReassignments 0: lists the partitions that are moving to other brokers (KIP-455).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use ottla_metadata::image::BrokerId;
 use ottla_wire::messages::list_partition_reassignments_response::{Partition, Topic};
@@ -8,22 +9,22 @@ use ottla_wire::messages::{ListPartitionReassignmentsRequest, ListPartitionReass
 use ottla_wire::text::Text;
 
 use super::authorization::{Operation, REFUSED};
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
+use crate::context::BrokerContext;
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
+    context: &Arc<BrokerContext>,
     call: Call,
     request: ListPartitionReassignmentsRequest,
 ) -> Answer {
-    if let Err(code) = dispatcher.context.access(&call).cluster(Operation::Describe) {
+    if let Err(code) = context.access(&call).cluster(Operation::Describe) {
         return call.ready(&ListPartitionReassignmentsResponse {
             error_code: code.code(),
             error_message: Some(REFUSED.into()),
             ..Default::default()
         });
     }
-    let image = dispatcher.context.image.current();
+    let image = context.image.current();
     // No list asks for all, an empty one for none.
     let asked: Option<BTreeSet<(&str, i32)>> = request.topics.as_ref().map(|topics| {
         topics

@@ -11,16 +11,10 @@ use ottla_wire::messages::list_transactions_response::TransactionState;
 use ottla_wire::messages::{ListTransactionsRequest, ListTransactionsResponse};
 
 use super::authorization::{Operation, Resource};
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 
-pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
-    call: Call,
-    request: ListTransactionsRequest,
-) -> Answer {
-    let context = &dispatcher.context;
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: ListTransactionsRequest) -> Answer {
     let (states, unknown_state_filters) = TransactionFilter::parse_states(&request.state_filters);
     let filter = TransactionFilter {
         only_unknown_states: states.is_empty() && !unknown_state_filters.is_empty(),

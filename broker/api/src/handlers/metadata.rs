@@ -18,7 +18,7 @@ use uuid::Uuid;
 use super::authorization::{Access, OPERATIONS_OMITTED, Operation};
 use super::lists::each_once;
 use super::topic_creation::TopicCreation;
-use super::{Answer, Call, Client, Dispatcher, metadata_leaders};
+use super::{Answer, Call, Client, metadata_leaders};
 use crate::context::{BrokerContext, NodeAddress, offline_replicas};
 
 /// In version 0 an empty list, later a null one, asks for all topics.
@@ -33,12 +33,11 @@ const LISTENER_NOT_FOUND_FROM: i16 = 6;
 const CREATION_PATIENCE: Duration = Duration::from_secs(5);
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
+    context: &Arc<BrokerContext>,
     client: &mut Client,
     call: Call,
     mut request: MetadataRequest,
 ) -> Answer {
-    let context = &dispatcher.context;
     let connected_at = client.connected_at;
     name_once(&mut request);
     let image = context.image.current();

@@ -1,6 +1,8 @@
 //! OffsetCommit 2-10: stores offsets, for a group with or without members. From version 9 on, members of consumer groups can
 //! commit. From version 10 on, requests contain topic ids instead of names.
 
+use std::sync::Arc;
+
 use ottla_coordinator::group::OffsetCommit;
 use ottla_metadata::image::{MetadataImage, TopicImage};
 use ottla_wire::error_code::ErrorCode;
@@ -10,26 +12,22 @@ use ottla_wire::text::Text;
 use uuid::Uuid;
 
 use super::authorization::{Access, Operation};
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
+use crate::context::BrokerContext;
 
 /// From this version on topics are named by id.
 const BY_ID_FROM: i16 = 10;
 
-pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
-    call: Call,
-    request: OffsetCommitRequest,
-) -> Answer {
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: OffsetCommitRequest) -> Answer {
     let ids: Vec<Uuid> = request.topics.iter().map(|topic| topic.topic_id).collect();
-    let access = dispatcher.context.access(&call);
+    let access = context.access(&call);
     let permitted = access.group(Operation::Read, &request.group_id);
     let mut commit = OffsetCommit::from_request(request).of_version(call.version);
     if permitted.is_ok() {
         let by_id = (call.version >= BY_ID_FROM).then_some(&ids[..]);
-        check_topics(&dispatcher.context.image.current(), &access, by_id, &mut commit);
+        check_topics(&context.image.current(), &access, by_id, &mut commit);
     }
-    let reply = dispatcher.context.groups.submit_if(&call.caller, permitted, commit);
+    let reply = context.groups.submit_if(&call.caller, permitted, commit);
     call.waiting(async move {
         let results = reply.await;
         // The results have the order of the request, so we can add the ids to them.

@@ -1,21 +1,19 @@
 //! OffsetDelete 0: deletes the committed offsets of single partitions.
 
+use std::sync::Arc;
+
 use ottla_coordinator::group::{OffsetDelete, TopicResult};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::offset_delete_response::{Partition, Topic};
 use ottla_wire::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 
 use super::authorization::Operation;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
+use crate::context::BrokerContext;
 
-pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
-    call: Call,
-    request: OffsetDeleteRequest,
-) -> Answer {
-    let image = dispatcher.context.image.current();
-    let access = dispatcher.context.access(&call);
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: OffsetDeleteRequest) -> Answer {
+    let image = context.image.current();
+    let access = context.access(&call);
     let permitted = access.group(Operation::Delete, &request.group_id);
     let topics = request
         .topics
@@ -37,7 +35,7 @@ pub(super) fn handle(
         })
         .collect();
     let command = OffsetDelete { group_id: request.group_id, topics };
-    let reply = dispatcher.context.groups.submit_if(&call.caller, permitted, command);
+    let reply = context.groups.submit_if(&call.caller, permitted, command);
     call.exclusive(async move {
         let reply = reply.await;
         OffsetDeleteResponse {

@@ -1,6 +1,8 @@
 //! OffsetFetch 1-10: returns committed offsets of some or all partitions. From version 8 on, a request can ask for several
 //! groups. From version 10 on, it contains topic ids instead of names.
 
+use std::sync::Arc;
+
 use ottla_coordinator::group::FetchedTopic;
 use ottla_coordinator_runtime::groups::GroupService;
 use ottla_metadata::image::MetadataImage;
@@ -14,7 +16,8 @@ use uuid::Uuid;
 use super::authorization::{Access, Operation};
 use super::groups::{PARTITION_BYTES, ResponseBudget};
 use super::lists::{partitions_together, together};
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
+use crate::context::BrokerContext;
 
 /// From this version on several groups are asked for at once.
 const GROUPS_FROM: i16 = 8;
@@ -27,21 +30,13 @@ const GROUP_ERROR_FROM: i16 = 2;
 /// Kafka's offset of a partition without a commit.
 const NO_OFFSET: i64 = -1;
 
-pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
-    call: Call,
-    request: OffsetFetchRequest,
-) -> Answer {
-    let mut asker = Asker {
-        groups: &dispatcher.context.groups,
-        access: dispatcher.context.access(&call),
-        budget: ResponseBudget::default(),
-    };
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: OffsetFetchRequest) -> Answer {
+    let mut asker =
+        Asker { groups: &context.groups, access: context.access(&call), budget: ResponseBudget::default() };
     if call.version < GROUPS_FROM {
         return call.ready(&single(&mut asker, call.version, request));
     }
-    let image = dispatcher.context.image.current();
+    let image = context.image.current();
     let require_stable = request.require_stable;
     let groups = request.groups.into_iter().map(|asked| (asked.group_id.clone(), asked));
     // Who asks for everything of a group in one place asks for everything.

@@ -1,21 +1,23 @@
 //! OffsetForLeaderEpoch 2-4: returns the offset at which a leader epoch ended, so that followers and consumers can find where
 //! their history diverges (KIP-101, KIP-279, KIP-320).
 
+use std::sync::Arc;
+
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::offset_for_leader_epoch_response::{Partition, Topic};
 use ottla_wire::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 
 use super::authorization::Operation;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
+use crate::context::BrokerContext;
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
+    context: &Arc<BrokerContext>,
     call: Call,
     request: OffsetForLeaderEpochRequest,
 ) -> Answer {
-    let replicas = &dispatcher.context.replicas;
-    let access = dispatcher.context.access(&call);
+    let replicas = &context.replicas;
+    let access = context.access(&call);
     // Followers ask too.
     let is_broker = access.has_cluster(Operation::ClusterAction);
     let topics = request

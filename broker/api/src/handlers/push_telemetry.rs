@@ -7,16 +7,17 @@ use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{PushTelemetryRequest, PushTelemetryResponse};
 
 use super::get_telemetry_subscriptions::attributes;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call, Client};
+use crate::context::BrokerContext;
 use crate::telemetry::Push;
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
+    context: &Arc<BrokerContext>,
     client: &mut Client,
     call: Call,
     request: PushTelemetryRequest,
 ) -> Answer {
-    let context = Arc::clone(&dispatcher.context);
+    let context = Arc::clone(context);
     let attributes = attributes(client, &call);
     let now_ms = context.grant.clock().monotonic_ms();
     // Decompression takes a while: not in front of the other connections' requests.

@@ -1,21 +1,23 @@
 //! ReadShareGroupState 0: returns the state of share-partitions to the new leader of a partition (KIP-932). Only brokers send it.
 //! Each share-partition gets its own result.
 
+use std::sync::Arc;
+
 use ottla_coordinator::share_state::{Command, ReadState};
 use ottla_coordinator_runtime::share::Refused;
 use ottla_wire::messages::read_share_group_state_response::{Partition, Result as Topic, StateBatch};
 use ottla_wire::messages::{ReadShareGroupStateRequest, ReadShareGroupStateResponse};
 
 use super::share_state_requests::StateRequest;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
+use crate::context::BrokerContext;
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
+    context: &Arc<BrokerContext>,
     call: Call,
     request: ReadShareGroupStateRequest,
 ) -> Answer {
-    let state = StateRequest::new(dispatcher, &call, request.group_id);
+    let state = StateRequest::new(context, &call, request.group_id);
     call.waiting(async move {
         let mut results = Vec::with_capacity(request.topics.len());
         for topic in request.topics {

@@ -9,20 +9,15 @@ use ottla_wire::text::Text;
 
 use super::add_raft_voter::{change_quorum, check_cluster};
 use super::authorization::REFUSED;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 use crate::operations::permissions;
 
 /// The request names no timeout; this is the broker's `request.timeout.ms`.
 const TIMEOUT_MS: i32 = 30_000;
 
-pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
-    call: Call,
-    request: RemoveRaftVoterRequest,
-) -> Answer {
-    let context = Arc::clone(&dispatcher.context);
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: RemoveRaftVoterRequest) -> Answer {
+    let context = Arc::clone(context);
     if let Err(code) = context.access(&call).cluster(permissions::CHANGE_QUORUM) {
         return call.ready(&RemoveRaftVoterResponse {
             error_code: code.code(),

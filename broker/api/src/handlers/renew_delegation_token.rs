@@ -6,16 +6,15 @@ use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{RenewDelegationTokenRequest, RenewDelegationTokenResponse};
 
 use super::delegation_tokens::{carry_out, tokens};
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
+    context: &Arc<BrokerContext>,
     call: Call,
     request: RenewDelegationTokenRequest,
 ) -> Answer {
-    let context = Arc::clone(&dispatcher.context);
+    let context = Arc::clone(context);
     let at = call.clone();
     call.exclusive(async move {
         let renewed = renew(&context, &at, &request).await;

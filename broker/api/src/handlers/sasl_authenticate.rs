@@ -3,9 +3,10 @@
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
+use crate::context::BrokerContext;
 
-pub(super) fn handle(_: &Dispatcher, _: &mut Client, call: Call, _: SaslAuthenticateRequest) -> Answer {
+pub(super) fn handle(_: &BrokerContext, call: Call, _: SaslAuthenticateRequest) -> Answer {
     call.ready(&SaslAuthenticateResponse {
         error_code: ErrorCode::IllegalSaslState.code(),
         error_message: Some("SaslAuthenticate request received after successful authentication".into()),

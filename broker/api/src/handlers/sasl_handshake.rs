@@ -3,9 +3,10 @@
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
 
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
+use crate::context::BrokerContext;
 
-pub(super) fn handle(_: &Dispatcher, _: &mut Client, call: Call, _: SaslHandshakeRequest) -> Answer {
+pub(super) fn handle(_: &BrokerContext, call: Call, _: SaslHandshakeRequest) -> Answer {
     call.ready(&SaslHandshakeResponse {
         error_code: ErrorCode::IllegalSaslState.code(),
         ..Default::default()

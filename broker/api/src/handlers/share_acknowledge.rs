@@ -15,19 +15,18 @@ use uuid::Uuid;
 
 use super::authorization::Operation;
 use super::share_requests::{self, Outcomes, Said};
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 
 /// From this version on members may renew their locks, and are told how long these are.
 const RENEW_FROM: i16 = 2;
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
+    context: &Arc<BrokerContext>,
     call: Call,
     mut request: ShareAcknowledgeRequest,
 ) -> Answer {
-    let context = Arc::clone(&dispatcher.context);
+    let context = Arc::clone(context);
     let access = context.access(&call);
     let served = context.image.current().feature_level(SHARE_VERSION) > 0;
     let key = if served {

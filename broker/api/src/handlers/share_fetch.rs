@@ -26,7 +26,7 @@ use uuid::Uuid;
 use super::authorization::{Access, Operation};
 use super::fetch::early_pause_ms;
 use super::share_requests::{self, Outcomes, Said};
-use super::{Answer, Call, Client, Dispatcher, Response};
+use super::{Answer, Call, Client, Response};
 use crate::context::BrokerContext;
 use crate::network::FileRange;
 use crate::quotas::{QuotaKind, tell};
@@ -37,12 +37,12 @@ const RENEW_FROM: i16 = 2;
 const WAIT_MS_MAX: u64 = 600_000;
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
+    context: &Arc<BrokerContext>,
     client: &mut Client,
     call: Call,
     mut request: ShareFetchRequest,
 ) -> Answer {
-    let context = Arc::clone(&dispatcher.context);
+    let context = Arc::clone(context);
     context.share.counters.fetches.add(1);
     let access = context.access(&call);
     let said = take_said(&mut request);

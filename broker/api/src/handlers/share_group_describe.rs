@@ -1,5 +1,7 @@
 //! ShareGroupDescribe 1: describes share groups as their coordinator sees them (KIP-932).
 
+use std::sync::Arc;
+
 use ottla_coordinator::consumer_group::Refusal;
 use ottla_coordinator::group::ShareGroupDescription;
 use ottla_metadata::features::SHARE_VERSION;
@@ -9,16 +11,15 @@ use ottla_wire::messages::{ShareGroupDescribeRequest, ShareGroupDescribeResponse
 use super::authorization::Operation;
 use super::groups::ResponseBudget;
 use super::lists::each_once;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
+use crate::context::BrokerContext;
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
+    context: &Arc<BrokerContext>,
     call: Call,
     mut request: ShareGroupDescribeRequest,
 ) -> Answer {
     each_once(&mut request.group_ids, Clone::clone);
-    let context = &dispatcher.context;
     let is_served = context.image.current().feature_level(SHARE_VERSION) > 0;
     let access = context.access(&call);
     let mut budget = ResponseBudget::default();

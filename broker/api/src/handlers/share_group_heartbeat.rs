@@ -21,7 +21,7 @@ use ottla_wire::text::Text;
 
 use super::authorization::Operation;
 use super::groups::client_of;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 
 /// Share-partitions of one group that are initialised at a time.
@@ -30,12 +30,11 @@ const QUESTIONS_AT_ONCE: usize = 32;
 const PARTITION_BYTES: usize = 128;
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
+    context: &Arc<BrokerContext>,
     call: Call,
     request: ShareGroupHeartbeatRequest,
 ) -> Answer {
-    let context = Arc::clone(&dispatcher.context);
+    let context = Arc::clone(context);
     if context.image.current().feature_level(SHARE_VERSION) == 0 {
         return call.ready(&ShareHeartbeatReply::failed(ErrorCode::UnsupportedVersion).into_response());
     }

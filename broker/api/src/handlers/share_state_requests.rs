@@ -10,8 +10,8 @@ use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 use uuid::Uuid;
 
+use super::Call;
 use super::authorization::Operation;
-use super::{Call, Dispatcher};
 use crate::context::BrokerContext;
 
 /// A request for the state of a group's share-partitions.
@@ -23,8 +23,8 @@ pub(super) struct StateRequest {
 }
 
 impl StateRequest {
-    pub(super) fn new(dispatcher: &Dispatcher, call: &Call, group_id: Text) -> Self {
-        let context = Arc::clone(&dispatcher.context);
+    pub(super) fn new(context: &Arc<BrokerContext>, call: &Call, group_id: Text) -> Self {
+        let context = Arc::clone(context);
         let permitted = context.access(call).cluster(Operation::ClusterAction);
         Self { context, permitted, group_id, owner: None }
     }

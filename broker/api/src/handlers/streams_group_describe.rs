@@ -1,5 +1,7 @@
 //! StreamsGroupDescribe 0 and 1: describes streams groups as their coordinator sees them (KIP-1071).
 
+use std::sync::Arc;
+
 use ottla_coordinator::group::StreamsGroupDescription;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
@@ -8,19 +10,18 @@ use super::authorization::Operation;
 use super::groups::ResponseBudget;
 use super::lists::each_once;
 use super::streams_group_heartbeat::is_served;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
+use crate::context::BrokerContext;
 
 /// The status of a topology's description (KIP-1331) that was asked for: nobody has stored one, because there is no plugin that would.
 const NO_DESCRIPTION: i8 = 1;
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
+    context: &Arc<BrokerContext>,
     call: Call,
     mut request: StreamsGroupDescribeRequest,
 ) -> Answer {
     each_once(&mut request.group_ids, Clone::clone);
-    let context = &dispatcher.context;
     let is_served = is_served(context);
     let access = context.access(&call);
     let mut budget = ResponseBudget::default();

@@ -21,7 +21,7 @@ use super::authorization::{Access, Operation};
 use super::forward::QUOTA_EXCEEDED;
 use super::groups::client_of;
 use super::topic_creation::TopicCreation;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 
 /// Topics may be created within this time; else a later heartbeat asks again.
@@ -30,12 +30,10 @@ const CREATION_PATIENCE: Duration = Duration::from_secs(30);
 const FAILURES_TOLD_HEARTBEATS: u32 = 2;
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
+    context: &Arc<BrokerContext>,
     call: Call,
     request: StreamsGroupHeartbeatRequest,
 ) -> Answer {
-    let context = &dispatcher.context;
     if !is_served(context) {
         return call.ready(&StreamsHeartbeatReply::failed(ErrorCode::UnsupportedVersion).into_response());
     }

@@ -1,6 +1,8 @@
 //! StreamsGroupTopologyDescriptionUpdate 0: a member describes its topology for people who inspect the group (KIP-1331). Kafka
 //! leaves the storage to a plugin. We answer as Kafka does without a plugin, and never ask a member for a description.
 
+use std::sync::Arc;
+
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{
     StreamsGroupTopologyDescriptionUpdateRequest, StreamsGroupTopologyDescriptionUpdateResponse,
@@ -8,18 +10,18 @@ use ottla_wire::messages::{
 use ottla_wire::text::Text;
 
 use super::authorization::Operation;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
+use crate::context::BrokerContext;
 
 /// Kafka's own words: clients log them.
 const NO_PLUGIN: &str = "The broker has no streams group topology description plugin configured.";
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
+    context: &Arc<BrokerContext>,
     call: Call,
     request: StreamsGroupTopologyDescriptionUpdateRequest,
 ) -> Answer {
-    let access = dispatcher.context.access(&call);
+    let access = context.access(&call);
     let (error, message) = match access.group(Operation::Read, &request.group_id) {
         Ok(()) => (ErrorCode::UnsupportedVersion, NO_PLUGIN),
         Err(refused) => (refused, refused.message()),

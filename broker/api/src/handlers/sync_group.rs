@@ -1,19 +1,17 @@
 //! SyncGroup 0-5: the leader of a classic group sends the assignment, and every member gets its part.
 
+use std::sync::Arc;
+
 use ottla_coordinator::group::Sync;
 use ottla_wire::messages::SyncGroupRequest;
 
 use super::authorization::Operation;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
+use crate::context::BrokerContext;
 
-pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
-    call: Call,
-    request: SyncGroupRequest,
-) -> Answer {
-    let permitted = dispatcher.context.access(&call).group(Operation::Read, &request.group_id);
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: SyncGroupRequest) -> Answer {
+    let permitted = context.access(&call).group(Operation::Read, &request.group_id);
     let command = Sync::from_request(request, call.version);
-    let reply = dispatcher.context.groups.submit_if(&call.caller, permitted, command);
+    let reply = context.groups.submit_if(&call.caller, permitted, command);
     call.waiting(async move { reply.await.into_response() })
 }

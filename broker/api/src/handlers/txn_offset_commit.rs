@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 use super::authorization::{Access, Operation};
 use super::offset_commit::check_topics;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 
 /// From this version on the group's partition is added here.
@@ -24,13 +24,8 @@ const ADDS_FROM: i16 = 5;
 /// From this version on topics are named by id.
 const BY_ID_FROM: i16 = 6;
 
-pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
-    call: Call,
-    request: TxnOffsetCommitRequest,
-) -> Answer {
-    let context = Arc::clone(&dispatcher.context);
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: TxnOffsetCommitRequest) -> Answer {
+    let context = Arc::clone(context);
     let version = call.version;
     let access = context.access(&call);
     let caller = call.caller.clone();

@@ -9,19 +9,15 @@ use ottla_wire::text::Text;
 
 use super::authorization::REFUSED;
 use super::forward::submit;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
+use crate::context::BrokerContext;
 use crate::operations::permissions;
 
 /// The request names no timeout; this is the broker's `request.timeout.ms`.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
-    call: Call,
-    request: UnregisterBrokerRequest,
-) -> Answer {
-    let context = Arc::clone(&dispatcher.context);
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: UnregisterBrokerRequest) -> Answer {
+    let context = Arc::clone(context);
     if let Err(code) = context.access(&call).cluster(permissions::UNREGISTER_BROKER) {
         return call.ready(&UnregisterBrokerResponse {
             error_code: code.code(),

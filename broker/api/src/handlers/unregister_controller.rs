@@ -10,18 +10,18 @@ use ottla_wire::text::Text;
 
 use super::authorization::{Operation, REFUSED};
 use super::forward::submit;
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
+use crate::context::BrokerContext;
 
 /// The request names no timeout; this is the broker's `request.timeout.ms`.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
+    context: &Arc<BrokerContext>,
     call: Call,
     request: UnregisterControllerRequest,
 ) -> Answer {
-    let context = Arc::clone(&dispatcher.context);
+    let context = Arc::clone(context);
     let mut response = UnregisterControllerResponse::default();
     if let Err(code) = context.access(&call).cluster(Operation::Alter) {
         response.error_code = code.code();

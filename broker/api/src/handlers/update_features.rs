@@ -12,7 +12,7 @@ use ottla_wire::text::Text;
 
 use super::authorization::REFUSED;
 use super::forward::{patience, submit};
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
 use crate::context::BrokerContext;
 use crate::operations::{controller, permissions};
 
@@ -21,13 +21,8 @@ const UPGRADE_TYPE_FROM: i16 = 1;
 /// From this version on there is one outcome for all.
 const ONE_OUTCOME_FROM: i16 = 2;
 
-pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
-    call: Call,
-    request: UpdateFeaturesRequest,
-) -> Answer {
-    let context = Arc::clone(&dispatcher.context);
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: UpdateFeaturesRequest) -> Answer {
+    let context = Arc::clone(context);
     let version = call.version;
     if let Err(code) = context.access(&call).cluster(permissions::UPDATE_FEATURES) {
         let mut response = UpdateFeaturesResponse::default();

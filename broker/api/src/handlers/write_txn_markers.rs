@@ -17,15 +17,11 @@ use ottla_wire::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
 use super::authorization::Operation;
 use super::lists::{looked_at, partitions_together};
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call};
+use crate::context::BrokerContext;
 
-pub(super) fn handle(
-    dispatcher: &Dispatcher,
-    _: &mut Client,
-    call: Call,
-    request: WriteTxnMarkersRequest,
-) -> Answer {
-    let context = Arc::clone(&dispatcher.context);
+pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: WriteTxnMarkersRequest) -> Answer {
+    let context = Arc::clone(context);
     let timeout = Duration::from_millis(context.options.transactions.commit_timeout_ms);
     let access = context.access(&call);
     if !access.has_cluster(Operation::Alter)

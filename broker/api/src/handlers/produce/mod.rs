@@ -39,7 +39,7 @@ use ottla_wire::messages::produce_request::TopicData;
 use ottla_wire::messages::{ProduceRequest, ProduceResponse};
 
 use super::authorization::{Access, Operation};
-use super::{Answer, Call, Client, Dispatcher};
+use super::{Answer, Call, Client};
 use crate::context::BrokerContext;
 use append::Append;
 use response::refuse_all;
@@ -71,12 +71,11 @@ impl Allowance {
 }
 
 pub(super) fn handle(
-    dispatcher: &Dispatcher,
+    context: &Arc<BrokerContext>,
     client: &mut Client,
     call: Call,
     request: ProduceRequest,
 ) -> Answer {
-    let context = &dispatcher.context;
     let allowance = Allowance::of(context, client, &call, request.acks);
     let throttle_time_ms = allowance.throttle_time_ms;
     let access = context.access(&call);
