@@ -194,7 +194,7 @@ impl Start<'_> {
         let schemas = Arc::clone(&self.context.schemas);
         self.context.options.status.add_metrics(move || schemas.page());
         let context = Arc::clone(self.context);
-        context.metrics.watch(&context);
+        ottla_api::metrics::watch(&context);
         self.context
             .options
             .status

@@ -19,6 +19,7 @@ use ottla_security::turns::Turns;
 use ottla_security::{NodeSecurity, TokenSecret};
 use ottla_wire::text::Text;
 
+use crate::authorization::Access;
 use crate::deleted_topics::DeletedTopics;
 use crate::departed::Departed;
 use crate::expressions::Expressions;
@@ -113,6 +114,12 @@ impl BrokerContext {
     /// Milliseconds since 1970.
     pub fn now_ms() -> i64 {
         Clock::wall_ms()
+    }
+
+    /// The current rights of a principal (`type:name`) at an address. Use this after a wait: ACLs may have changed meanwhile.
+    pub fn access_of(&self, principal: &Arc<str>, host: &Arc<str>) -> Access {
+        let Some(options) = &self.authorizer else { return Access::everything() };
+        Access::new(options, self.image.current(), Arc::clone(principal), Arc::clone(host))
     }
 
     /// This broker's epoch; 0 before it is registered.

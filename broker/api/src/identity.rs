@@ -7,8 +7,8 @@ use ottla_security::Principal;
 use ottla_security::turns::Asker;
 use ottla_wire::between_brokers::Sender;
 
+use crate::authorization::Access;
 use crate::context::BrokerContext;
-use crate::handlers::authorization::Access;
 
 /// Who a client is. Create one only for a client that a Kafka listener would let in too.
 #[derive(Debug, Clone)]

@@ -5,6 +5,7 @@
 //! | [`network`] | listeners, connections, frames |
 //! | [`handlers`] | one file for each Kafka API, and the table that finds it |
 //! | [`operations`] | rules of administrative operations, shared with the admin plane |
+//! | [`authorization`] | checks what a client may do, on every port |
 //! | [`rights`] | which right each API needs |
 //! | [`context`] | what handlers use of the broker |
 //! | [`identity`], [`relay`] | clients that use HTTP, and Kafka requests in their name |
@@ -21,6 +22,7 @@
 //!
 //! Start with `network/connection.rs` and `handlers/dispatcher.rs`, or with the file of an API.
 
+pub mod authorization;
 pub mod context;
 pub mod deleted_topics;
 pub mod departed;

@@ -15,8 +15,8 @@ use ottla_security::turns::{Asker, Turns};
 use ottla_wire::between_brokers::ChangeSchemas;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::authorization::Operation;
 use crate::context::BrokerContext;
-use crate::handlers::authorization::Operation;
 use crate::identity::Identity;
 use crate::quotas::QuotaKind;
 use crate::relay::CLIENT_ID;

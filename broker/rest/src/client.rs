@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_api::BrokerContext;
-use ottla_api::handlers::authorization::{Access, Operation};
+use ottla_api::authorization::{Access, Operation};
 use ottla_api::identity::Identity;
 use ottla_api::relay::CLIENT_ID;
 use ottla_link::control_runtime::aside;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::Extension;
 use axum::extract::{Path, State};
-use ottla_api::handlers::authorization::Operation;
+use ottla_api::authorization::Operation;
 use ottla_metadata::image::BrokerId;
 use ottla_proto::admin as proto;
 use ottla_wire::error_code::ErrorCode;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
-use ottla_api::handlers::authorization::{Operation, Resource};
+use ottla_api::authorization::{Operation, Resource};
 use ottla_metadata::config::{self, ConfigKind};
 use ottla_metadata::image::BrokerId;
 use ottla_proto::admin as proto;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use axum::http::{HeaderMap, Uri, header};
 use axum::response::{IntoResponse, Response};
-use ottla_api::handlers::authorization::{Access, Operation};
+use ottla_api::authorization::{Access, Operation};
 use ottla_api::identity::Identity;
 use ottla_metadata::config::{get_bool, get_string};
 

@@ -7,7 +7,7 @@ use axum::extract::{Path, State};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use ottla_api::handlers::authorization::Operation;
+use ottla_api::authorization::Operation;
 use ottla_api::identity::Identity;
 use ottla_rest::{NewRecord, RestError, produce_one};
 use ottla_schema::Budget;

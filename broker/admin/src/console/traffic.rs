@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::Extension;
 use axum::extract::State;
 use futures_util::future::join_all;
-use ottla_api::handlers::authorization::Operation;
+use ottla_api::authorization::Operation;
 use ottla_api::metrics::STEP_MS;
 use ottla_proto::admin as proto;
 use ottla_proto::admin::admin_client::AdminClient;

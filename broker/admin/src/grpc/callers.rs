@@ -1,6 +1,6 @@
 //! Who calls the gRPC port, and whether it may act as a node.
 
-use ottla_api::handlers::authorization::{Access, Operation};
+use ottla_api::authorization::{Access, Operation};
 use ottla_proto::transport::Gate;
 use ottla_security::{GrpcCaller, NodeLogin};
 use tonic::{Request, Status};

@@ -15,7 +15,7 @@ use axum::extract::{Request, State};
 use axum::middleware::map_request_with_state;
 use axum::response::Response;
 use futures_util::StreamExt;
-use ottla_api::handlers::authorization::Operation;
+use ottla_api::authorization::Operation;
 use ottla_security::entrance::network;
 use ottla_security::turns::{Asker, Capacity, Turns};
 use ottla_security::{GrpcCaller, NodeLogin, Principal, Unread};

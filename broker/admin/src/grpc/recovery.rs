@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use ottla_api::handlers::authorization::Operation;
+use ottla_api::authorization::Operation;
 use ottla_link::{ImageHandle, Question};
 use ottla_metadata::acl::AuthorizerOptions;
 use ottla_metadata::image::MetadataImage;

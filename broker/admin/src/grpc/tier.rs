@@ -1,6 +1,6 @@
 //! Checks tiered storage.
 
-use ottla_api::handlers::authorization::Operation;
+use ottla_api::authorization::Operation;
 use ottla_partitions::tier::{self, CheckError, CheckReport};
 use ottla_proto::admin as proto;
 use ottla_tier::{Fault, Unreadable};

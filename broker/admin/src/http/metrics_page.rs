@@ -11,8 +11,6 @@ use bytes::Bytes;
 use ottla_link::NodeStatus;
 use tokio::sync::Mutex;
 
-use super::without_names;
-
 /// How many times as long as it took to build, a page is good for others.
 const REUSED_TIMES: u32 = 10;
 
@@ -64,6 +62,27 @@ impl Last {
     }
 }
 
+/// Labels that hold names of users' things.
+const NAMES: [&str; 3] = ["topic", "group", "client_id"];
+/// Says that series are missing, so that nobody takes their absence for good news.
+const HIDDEN: &str = "# HELP ottla_metrics_names_hidden Metrics with the names of topics, groups or clients \
+                      are hidden because you do not have permission to see them.\n# TYPE \
+                      ottla_metrics_names_hidden gauge\nottla_metrics_names_hidden 1\n# EOF\n";
+
+/// The page for somebody who may not know what topics, groups and clients there are.
+fn without_names(page: &str) -> String {
+    let names = |line: &&str| {
+        let labels = line.split_once('{').filter(|_| !line.starts_with('#')).map_or("", |(_, labels)| labels);
+        // Quotes within a value have a backslash in front: this is never part of one.
+        NAMES.iter().any(|name| {
+            let label = format!("{name}=\"");
+            labels.starts_with(&label) || labels.contains(&format!(",{label}"))
+        })
+    };
+    let kept = page.trim_end_matches("# EOF\n").split_inclusive('\n').filter(|line| !names(line));
+    kept.collect::<String>() + HIDDEN
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicU32, Ordering};
@@ -113,5 +132,19 @@ mod tests {
             }
         };
         tokio::time::timeout(Duration::from_secs(60), renewed).await.unwrap();
+    }
+
+    #[test]
+    fn series_with_names_are_left_out_and_it_is_said() {
+        let page = "# HELP a topic=\"x\"\na{topic=\"merger\",partition=\"0\"} 1\na{api=\"Fetch\"} 2\nb{type=\"x\",group=\"g\"} 3\n\
+                    c{client_id=\"x\"} 4\nd 5\ne{x=\",topic=\\\"y\"} 6\n# EOF\n";
+        let kept = without_names(page);
+        assert!(
+            kept.starts_with(
+                "# HELP a topic=\"x\"\na{api=\"Fetch\"} 2\nd 5\ne{x=\",topic=\\\"y\"} 6\n# HELP"
+            ),
+            "{kept}"
+        );
+        assert!(kept.ends_with("ottla_metrics_names_hidden 1\n# EOF\n"));
     }
 }

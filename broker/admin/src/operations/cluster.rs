@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_api::handlers::authorization::Operation;
+use ottla_api::authorization::Operation;
 use ottla_api::operations::permissions;
 use ottla_metadata::config;
 use ottla_metadata::image::{BrokerId, MetadataImage};

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use ottla_api::handlers::authorization::Operation;
+use ottla_api::authorization::Operation;
 use ottla_api::operations::controller::outcome;
 use ottla_api::operations::permissions;
 use ottla_metadata::config::{self, DescribedConfig};

@@ -1,6 +1,6 @@
 //! Why an operation failed. The gRPC service makes a status of it, and the console an HTTP error.
 
-use ottla_api::handlers::authorization::{Permitted, REFUSED};
+use ottla_api::authorization::{Permitted, REFUSED};
 use ottla_api::operations::OperationError;
 use ottla_wire::error_code::ErrorCode;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_api::handlers::authorization::Operation;
+use ottla_api::authorization::Operation;
 use ottla_api::operations::controller::change_quorum;
 use ottla_api::operations::{OperationError, permissions};
 use ottla_proto::admin as proto;

@@ -7,7 +7,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use ottla_api::handlers::authorization::{Access, Operation};
+use ottla_api::authorization::{Access, Operation};
 use ottla_link::ImageHandle;
 use ottla_metadata::acl::AuthorizerOptions;
 use ottla_security::{Doors, Principal};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use ottla_api::handlers::authorization::{Access, Operation};
+use ottla_api::authorization::{Access, Operation};
 use ottla_api::operations::controller::code_of;
 use ottla_metadata::image::TopicImage;
 use ottla_metadata::internal_topics::is_internal;

@@ -12,8 +12,8 @@ use ottla_metadata::config::get_i32;
 use ottla_metadata::internal_topics::CONSUMER_OFFSETS;
 use ottla_wire::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
-use super::authorization::Operation;
 use super::{Answer, Call};
+use crate::authorization::Operation;
 use crate::context::BrokerContext;
 
 pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: AddOffsetsToTxnRequest) -> Answer {

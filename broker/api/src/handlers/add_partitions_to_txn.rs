@@ -20,8 +20,8 @@ use ottla_wire::messages::add_partitions_to_txn_response::{
 use ottla_wire::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 use ottla_wire::text::Text;
 
-use super::authorization::{Access, Operation};
 use super::{Answer, Call};
+use crate::authorization::{Access, Operation};
 use crate::context::BrokerContext;
 use crate::quotas::WriteCharge;
 

@@ -10,9 +10,9 @@ use ottla_wire::messages::add_raft_voter_request::Listener;
 use ottla_wire::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 use ottla_wire::text::Text;
 
-use super::authorization::REFUSED;
 use super::forward::patience;
 use super::{Answer, Call};
+use crate::authorization::REFUSED;
 use crate::context::BrokerContext;
 use crate::operations::{controller, permissions};
 

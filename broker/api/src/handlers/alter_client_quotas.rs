@@ -10,9 +10,9 @@ use ottla_wire::messages::alter_client_quotas_response::{Entity, Entry};
 use ottla_wire::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
 use ottla_wire::text::Text;
 
-use super::authorization::REFUSED;
 use super::forward::{REQUEST_TIMEOUT, code_of, message_of, submit};
 use super::{Answer, Call};
+use crate::authorization::REFUSED;
 use crate::context::BrokerContext;
 use crate::operations::permissions;
 

@@ -8,9 +8,9 @@ use ottla_wire::messages::alter_partition_reassignments_response::{Partition, Re
 use ottla_wire::messages::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
 use ottla_wire::text::Text;
 
-use super::authorization::REFUSED;
 use super::forward::{check_flat, message_of, number_of, patience, submit};
 use super::{Answer, Call};
+use crate::authorization::REFUSED;
 use crate::context::BrokerContext;
 use crate::operations::permissions;
 

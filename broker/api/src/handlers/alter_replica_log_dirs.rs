@@ -7,8 +7,8 @@ use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::alter_replica_log_dirs_response::{Partition, Result as Moved};
 use ottla_wire::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
 
-use super::authorization::Operation;
 use super::{Answer, Call};
+use crate::authorization::Operation;
 use crate::context::BrokerContext;
 
 pub(super) fn handle(

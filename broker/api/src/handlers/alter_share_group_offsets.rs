@@ -13,9 +13,9 @@ use ottla_wire::messages::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsets
 use ottla_wire::text::Text;
 use uuid::Uuid;
 
-use super::authorization::{Access, Operation};
 use super::lists::{each_once, together};
 use super::{Answer, Call};
+use crate::authorization::{Access, Operation};
 use crate::context::BrokerContext;
 
 pub(super) fn handle(

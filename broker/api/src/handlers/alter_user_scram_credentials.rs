@@ -13,9 +13,9 @@ use ottla_wire::messages::alter_user_scram_credentials_response::Result as Alter
 use ottla_wire::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
 use ottla_wire::text::Text;
 
-use super::authorization::REFUSED;
 use super::forward::{REQUEST_TIMEOUT, code_of, message_of, submit};
 use super::{Answer, Call};
+use crate::authorization::REFUSED;
 use crate::context::BrokerContext;
 use crate::operations::permissions;
 

@@ -1,5 +1,6 @@
 //! What a handler gets besides the body of the request, and what it returns.
 
+use std::fs::File;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,7 +17,16 @@ use ottla_wire::messages::Message;
 use ottla_wire::text::Text;
 use tracing::{Instrument, Span};
 
-use crate::network::FileRange;
+/// A range of a file that belongs to an answer.
+#[derive(Debug, Clone)]
+pub struct FileRange {
+    /// The file stays open until the bytes are sent, so that a deleted segment remains readable.
+    pub file: Arc<File>,
+    /// First byte.
+    pub position: u64,
+    /// Number of bytes.
+    pub length: u64,
+}
 
 /// An encoded answer, its length in front; record bytes may be ranges of files.
 #[derive(Debug, Default)]

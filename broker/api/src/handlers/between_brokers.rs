@@ -14,8 +14,8 @@ use ottla_wire::between_brokers::{
 use ottla_wire::decode::Decoder;
 use ottla_wire::header::RequestHeader;
 
-use super::authorization::Operation;
 use super::{Answer, Client, Dispatcher, Response};
+use crate::authorization::Operation;
 use crate::identity::Identity;
 
 /// What clients can do over HTTP. Nothing here changes who may do what.

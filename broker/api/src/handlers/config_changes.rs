@@ -15,9 +15,9 @@ use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::Message;
 use ottla_wire::text::Text;
 
-use super::authorization::{Access, Permitted, REFUSED};
 use super::forward::{Requester, check_resources, code_of, submit_in_turn};
 use super::{Answer, Call};
+use crate::authorization::{Access, Permitted, REFUSED};
 use crate::context::BrokerContext;
 use crate::loggers;
 use crate::operations::permissions;

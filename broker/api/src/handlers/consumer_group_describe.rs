@@ -7,10 +7,10 @@ use ottla_metadata::features::GROUP_VERSION;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
 
-use super::authorization::Operation;
 use super::groups::ResponseBudget;
 use super::lists::each_once;
 use super::{Answer, Call};
+use crate::authorization::Operation;
 use crate::context::BrokerContext;
 
 pub(super) fn handle(

@@ -10,9 +10,9 @@ use ottla_security::turns::Asker;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::ConsumerGroupHeartbeatRequest;
 
-use super::authorization::Operation;
 use super::groups::client_of;
 use super::{Answer, Call};
+use crate::authorization::Operation;
 use crate::context::BrokerContext;
 
 pub(super) fn handle(

@@ -9,9 +9,9 @@ use ottla_wire::messages::create_partitions_response::Result as Outcome;
 use ottla_wire::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 use ottla_wire::text::Text;
 
-use super::authorization::{Operation, REFUSED};
 use super::forward::{QUOTA_EXCEEDED, Requester, check_resources, patience, submit_in_turn};
 use super::{Answer, Call};
+use crate::authorization::{Operation, REFUSED};
 use crate::context::BrokerContext;
 use crate::quotas::changes;
 

@@ -12,10 +12,10 @@ use ottla_wire::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use ottla_wire::text::Text;
 use uuid::Uuid;
 
-use super::authorization::{Access, Operation, REFUSED};
 use super::forward::{QUOTA_EXCEEDED, check_resources, patience};
 use super::topic_creation::{TopicCreation, WithinQuota};
 use super::{Answer, Call};
+use crate::authorization::{Access, Operation, REFUSED};
 use crate::context::BrokerContext;
 
 /// From this version on a client knows THROTTLING_QUOTA_EXCEEDED.

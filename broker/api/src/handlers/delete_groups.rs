@@ -8,10 +8,10 @@ use ottla_wire::messages::delete_groups_response::Result as Deleted;
 use ottla_wire::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
 use ottla_wire::text::Text;
 
-use super::authorization::Operation;
 use super::delete_share_group_offsets;
 use super::lists::each_once;
 use super::{Answer, Call};
+use crate::authorization::Operation;
 use crate::context::BrokerContext;
 
 /// Groups that one request can delete. Each deletion waits until all replicas have it.

@@ -14,9 +14,9 @@ use ottla_wire::messages::delete_records_response::{Partition as Outcome, Topic}
 use ottla_wire::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use ottla_wire::text::Text;
 
-use super::authorization::{Access, Operation};
 use super::lists::together;
 use super::{Answer, Call};
+use crate::authorization::{Access, Operation};
 use crate::context::BrokerContext;
 
 /// A partition of which not every replica has moved its start.

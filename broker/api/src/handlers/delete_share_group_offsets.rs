@@ -16,9 +16,9 @@ use ottla_wire::text::Text;
 use uuid::Uuid;
 
 use super::alter_share_group_offsets::change;
-use super::authorization::Operation;
 use super::lists::each_once;
 use super::{Answer, Call};
+use crate::authorization::Operation;
 use crate::context::BrokerContext;
 
 pub(super) fn handle(

@@ -11,9 +11,9 @@ use ottla_wire::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
 use ottla_wire::text::Text;
 use uuid::Uuid;
 
-use super::authorization::{Operation, REFUSED};
 use super::forward::{QUOTA_EXCEEDED, Requester, check_resources, patience, submit_in_turn};
 use super::{Answer, Call};
+use crate::authorization::{Operation, REFUSED};
 use crate::context::BrokerContext;
 use crate::quotas::changes;
 

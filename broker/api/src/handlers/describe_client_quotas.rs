@@ -8,8 +8,8 @@ use ottla_wire::messages::describe_client_quotas_response::{Entity, Entry, Value
 use ottla_wire::messages::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
 use ottla_wire::text::Text;
 
-use super::authorization::REFUSED;
 use super::{Answer, Call};
+use crate::authorization::REFUSED;
 use crate::context::BrokerContext;
 use crate::operations::permissions;
 

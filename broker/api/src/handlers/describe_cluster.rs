@@ -7,8 +7,8 @@ use ottla_wire::messages::describe_cluster_response::Broker;
 use ottla_wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use ottla_wire::text::Text;
 
-use super::authorization::OPERATIONS_OMITTED;
 use super::{Answer, Call};
+use crate::authorization::OPERATIONS_OMITTED;
 use crate::context::BrokerContext;
 
 /// The only endpoints that this listener tells of: brokers.

@@ -12,10 +12,10 @@ use ottla_wire::messages::describe_configs_response::{Config, Result as Describe
 use ottla_wire::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use ottla_wire::text::Text;
 
-use super::authorization::{Operation, REFUSED};
 use super::config_changes::{BROKER_LOGGER, own_loggers};
 use super::lists::together;
 use super::{Answer, Call};
+use crate::authorization::{Operation, REFUSED};
 use crate::context::BrokerContext;
 use crate::loggers;
 

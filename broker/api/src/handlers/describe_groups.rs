@@ -5,10 +5,10 @@ use std::sync::Arc;
 use ottla_wire::messages::describe_groups_response::Group;
 use ottla_wire::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
 
-use super::authorization::{OPERATIONS_OMITTED, Operation};
 use super::groups::ResponseBudget;
 use super::lists::each_once;
 use super::{Answer, Call};
+use crate::authorization::{OPERATIONS_OMITTED, Operation};
 use crate::context::BrokerContext;
 
 pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, mut request: DescribeGroupsRequest) -> Answer {

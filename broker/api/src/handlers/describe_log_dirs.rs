@@ -11,9 +11,9 @@ use ottla_wire::messages::describe_log_dirs_response::{Partition, Result as Dire
 use ottla_wire::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use ottla_wire::text::Text;
 
-use super::authorization::Operation;
 use super::lists::partitions_together;
 use super::{Answer, Call};
+use crate::authorization::Operation;
 use crate::context::BrokerContext;
 
 /// Size of a disk of which nothing is known.

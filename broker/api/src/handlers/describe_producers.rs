@@ -8,9 +8,9 @@ use ottla_wire::messages::describe_producers_response::{ActiveProducer, Partitio
 use ottla_wire::messages::{DescribeProducersRequest, DescribeProducersResponse};
 use ottla_wire::text::Text;
 
-use super::authorization::{Access, Operation};
 use super::lists::partitions_together;
 use super::{Answer, Call};
+use crate::authorization::{Access, Operation};
 use crate::context::BrokerContext;
 
 pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: DescribeProducersRequest) -> Answer {

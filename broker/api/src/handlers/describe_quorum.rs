@@ -13,9 +13,9 @@ use ottla_wire::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 use ottla_wire::text::Text;
 use uuid::Uuid;
 
-use super::authorization::{Operation, REFUSED};
 use super::lists::each_once;
 use super::{Answer, Call};
+use crate::authorization::{Operation, REFUSED};
 use crate::context::BrokerContext;
 
 /// The only log that a quorum keeps, by the name that clients know it by; it has one partition.

@@ -14,10 +14,10 @@ use ottla_wire::messages::{DescribeShareGroupOffsetsRequest, DescribeShareGroupO
 use ottla_wire::text::Text;
 use uuid::Uuid;
 
-use super::authorization::{Access, Operation};
 use super::groups::{PARTITION_BYTES, ResponseBudget};
 use super::lists::{partitions_together, together};
 use super::{Answer, Call};
+use crate::authorization::{Access, Operation};
 use crate::context::BrokerContext;
 
 /// Share-partitions that are asked for at a time.

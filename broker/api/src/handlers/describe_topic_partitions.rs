@@ -11,8 +11,8 @@ use ottla_wire::messages::{DescribeTopicPartitionsRequest, DescribeTopicPartitio
 use ottla_wire::text::Text;
 use uuid::Uuid;
 
-use super::authorization::Operation;
 use super::{Answer, Call};
+use crate::authorization::Operation;
 use crate::context::BrokerContext;
 use crate::context::{node_in, offline_replicas};
 

@@ -7,9 +7,9 @@ use ottla_wire::messages::describe_transactions_response::{Topic, TransactionSta
 use ottla_wire::messages::{DescribeTransactionsRequest, DescribeTransactionsResponse};
 use ottla_wire::text::Text;
 
-use super::authorization::{Access, Operation};
 use super::lists::each_once;
 use super::{Answer, Call};
+use crate::authorization::{Access, Operation};
 use crate::context::BrokerContext;
 
 pub(super) fn handle(

@@ -8,8 +8,8 @@ use ottla_wire::messages::describe_user_scram_credentials_response::{CredentialI
 use ottla_wire::messages::{DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
 use ottla_wire::text::Text;
 
-use super::authorization::REFUSED;
 use super::{Answer, Call};
+use crate::authorization::REFUSED;
 use crate::context::BrokerContext;
 use crate::operations::permissions;
 

@@ -11,8 +11,8 @@ use ottla_wire::decode::{DecodeError, Decoder};
 use ottla_wire::header::RequestHeader;
 use ottla_wire::messages::{self, Message};
 
-use super::authorization::Operation;
 use super::{Answer, Call, Client};
+use crate::authorization::Operation;
 use crate::context::BrokerContext;
 use crate::metrics::Handled;
 use crate::quotas::{RequestCharge, WriteCharge};

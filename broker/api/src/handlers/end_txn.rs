@@ -8,8 +8,8 @@ use ottla_coordinator::transaction::{
 };
 use ottla_wire::messages::{EndTxnRequest, EndTxnResponse};
 
-use super::authorization::Operation;
 use super::{Answer, Call};
+use crate::authorization::Operation;
 use crate::context::BrokerContext;
 
 /// From this version on each end raises the epoch.

@@ -21,11 +21,10 @@ use ottla_wire::messages::{FetchRequest, FetchResponse};
 use ottla_wire::text::Text;
 use uuid::Uuid;
 
-use super::authorization::{Access, Operation, Permitted};
 use super::lists::{is_short, looked_at};
-use super::{Answer, Call, Client, Response};
+use super::{Answer, Call, Client, FileRange, Response};
+use crate::authorization::{Access, Operation, Permitted};
 use crate::context::BrokerContext;
-use crate::network::FileRange;
 use crate::quotas::QuotaKind;
 
 /// From this version on topics are named by id.

@@ -12,10 +12,10 @@ use ottla_wire::messages::find_coordinator_response::Coordinator;
 use ottla_wire::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 use ottla_wire::text::Text;
 
-use super::authorization::{Access, Operation, REFUSED, Resource};
 use super::lists::each_once;
 use super::topic_creation::TopicCreation;
 use super::{Answer, Call};
+use crate::authorization::{Access, Operation, REFUSED, Resource};
 use crate::context::BrokerContext;
 
 const GROUP: i8 = 0;

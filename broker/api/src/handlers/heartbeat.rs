@@ -5,8 +5,8 @@ use std::sync::Arc;
 use ottla_coordinator::group::Heartbeat;
 use ottla_wire::messages::{HeartbeatRequest, HeartbeatResponse};
 
-use super::authorization::Operation;
 use super::{Answer, Call};
+use crate::authorization::Operation;
 use crate::context::BrokerContext;
 
 pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: HeartbeatRequest) -> Answer {

@@ -12,8 +12,8 @@ use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{InitProducerIdRequest, InitProducerIdResponse};
 use ottla_wire::text::Text;
 
-use super::authorization::Operation;
 use super::{Answer, Call};
+use crate::authorization::Operation;
 use crate::context::BrokerContext;
 
 pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, mut request: InitProducerIdRequest) -> Answer {

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use ottla_coordinator::group::Join;
 use ottla_wire::messages::JoinGroupRequest;
 
-use super::authorization::Operation;
 use super::groups::client_of;
 use super::{Answer, Call};
+use crate::authorization::Operation;
 use crate::context::BrokerContext;
 
 pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: JoinGroupRequest) -> Answer {

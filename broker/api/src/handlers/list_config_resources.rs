@@ -9,8 +9,8 @@ use ottla_wire::messages::list_config_resources_response::ConfigResource;
 use ottla_wire::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 use ottla_wire::text::Text;
 
-use super::authorization::Operation;
 use super::{Answer, Call};
+use crate::authorization::Operation;
 use crate::context::BrokerContext;
 
 /// From this version on the kinds are asked for.

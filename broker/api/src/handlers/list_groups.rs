@@ -7,9 +7,9 @@ use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::list_groups_response::Group;
 use ottla_wire::messages::{ListGroupsRequest, ListGroupsResponse};
 
-use super::authorization::{Operation, Resource};
 use super::lists::each_once;
 use super::{Answer, Call};
+use crate::authorization::{Operation, Resource};
 use crate::context::BrokerContext;
 
 /// Names of states, or types, at most: there are about ten.

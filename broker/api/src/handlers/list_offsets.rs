@@ -14,8 +14,8 @@ use ottla_wire::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use ottla_wire::text::Text;
 use tokio::runtime::Handle;
 
-use super::authorization::{Access, Operation};
 use super::{Answer, Call};
+use crate::authorization::{Access, Operation};
 use crate::context::BrokerContext;
 
 /// After so much time, a client's search lets those of others go on.

@@ -8,8 +8,8 @@ use ottla_wire::messages::list_partition_reassignments_response::{Partition, Top
 use ottla_wire::messages::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
 use ottla_wire::text::Text;
 
-use super::authorization::{Operation, REFUSED};
 use super::{Answer, Call};
+use crate::authorization::{Operation, REFUSED};
 use crate::context::BrokerContext;
 
 pub(super) fn handle(

@@ -10,8 +10,8 @@ use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::list_transactions_response::TransactionState;
 use ottla_wire::messages::{ListTransactionsRequest, ListTransactionsResponse};
 
-use super::authorization::{Operation, Resource};
 use super::{Answer, Call};
+use crate::authorization::{Operation, Resource};
 use crate::context::BrokerContext;
 
 pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: ListTransactionsRequest) -> Answer {

@@ -15,10 +15,10 @@ use ottla_wire::messages::{MetadataRequest, MetadataResponse};
 use ottla_wire::text::Text;
 use uuid::Uuid;
 
-use super::authorization::{Access, OPERATIONS_OMITTED, Operation};
 use super::lists::each_once;
 use super::topic_creation::TopicCreation;
 use super::{Answer, Call, Client, metadata_leaders};
+use crate::authorization::{Access, OPERATIONS_OMITTED, Operation};
 use crate::context::{BrokerContext, NodeAddress, offline_replicas};
 
 /// In version 0 an empty list, later a null one, asks for all topics.

@@ -15,7 +15,6 @@ mod alter_share_group_offsets;
 mod alter_user_scram_credentials;
 mod answer;
 mod api_versions;
-pub mod authorization;
 mod between_brokers;
 mod client;
 mod config_changes;
@@ -98,6 +97,19 @@ mod update_features;
 mod write_share_group_state;
 mod write_txn_markers;
 
-pub use answer::{Answer, Call, Response};
+pub use answer::{Answer, Call, FileRange, Response};
 pub use client::Client;
 pub use dispatcher::{Dispatcher, SERVED};
+
+use crate::authorization::Access;
+use crate::context::BrokerContext;
+
+impl BrokerContext {
+    /// The rights of the client that sent a request, according to the current ACLs.
+    pub fn access(&self, call: &Call) -> Access {
+        if self.authorizer.is_none() {
+            return Access::everything();
+        }
+        self.access_of(&call.principal.to_string().into(), &call.client_host)
+    }
+}

@@ -11,8 +11,8 @@ use ottla_wire::messages::{OffsetCommitRequest, OffsetCommitResponse};
 use ottla_wire::text::Text;
 use uuid::Uuid;
 
-use super::authorization::{Access, Operation};
 use super::{Answer, Call};
+use crate::authorization::{Access, Operation};
 use crate::context::BrokerContext;
 
 /// From this version on topics are named by id.

@@ -7,8 +7,8 @@ use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::offset_delete_response::{Partition, Topic};
 use ottla_wire::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 
-use super::authorization::Operation;
 use super::{Answer, Call};
+use crate::authorization::Operation;
 use crate::context::BrokerContext;
 
 pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: OffsetDeleteRequest) -> Answer {

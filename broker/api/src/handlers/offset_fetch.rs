@@ -13,10 +13,10 @@ use ottla_wire::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use ottla_wire::text::Text;
 use uuid::Uuid;
 
-use super::authorization::{Access, Operation};
 use super::groups::{PARTITION_BYTES, ResponseBudget};
 use super::lists::{partitions_together, together};
 use super::{Answer, Call};
+use crate::authorization::{Access, Operation};
 use crate::context::BrokerContext;
 
 /// From this version on several groups are asked for at once.

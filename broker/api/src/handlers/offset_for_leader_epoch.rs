@@ -7,8 +7,8 @@ use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::offset_for_leader_epoch_response::{Partition, Topic};
 use ottla_wire::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 
-use super::authorization::Operation;
 use super::{Answer, Call};
+use crate::authorization::Operation;
 use crate::context::BrokerContext;
 
 pub(super) fn handle(

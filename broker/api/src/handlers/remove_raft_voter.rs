@@ -8,8 +8,8 @@ use ottla_wire::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 use ottla_wire::text::Text;
 
 use super::add_raft_voter::{change_quorum, check_cluster};
-use super::authorization::REFUSED;
 use super::{Answer, Call};
+use crate::authorization::REFUSED;
 use crate::context::BrokerContext;
 use crate::operations::permissions;
 

@@ -13,9 +13,9 @@ use ottla_wire::messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
 use ottla_wire::text::Text;
 use uuid::Uuid;
 
-use super::authorization::Operation;
 use super::share_requests::{self, Outcomes, Said};
 use super::{Answer, Call};
+use crate::authorization::Operation;
 use crate::context::BrokerContext;
 
 /// From this version on members may renew their locks, and are told how long these are.

@@ -23,12 +23,11 @@ use ottla_wire::messages::{ShareFetchRequest, ShareFetchResponse};
 use ottla_wire::text::Text;
 use uuid::Uuid;
 
-use super::authorization::{Access, Operation};
 use super::fetch::early_pause_ms;
 use super::share_requests::{self, Outcomes, Said};
-use super::{Answer, Call, Client, Response};
+use super::{Answer, Call, Client, FileRange, Response};
+use crate::authorization::{Access, Operation};
 use crate::context::BrokerContext;
-use crate::network::FileRange;
 use crate::quotas::{QuotaKind, tell};
 
 /// From this version on members may renew their locks and say how exactly the number of records is kept.

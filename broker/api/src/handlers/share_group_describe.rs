@@ -8,10 +8,10 @@ use ottla_metadata::features::SHARE_VERSION;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
 
-use super::authorization::Operation;
 use super::groups::ResponseBudget;
 use super::lists::each_once;
 use super::{Answer, Call};
+use crate::authorization::Operation;
 use crate::context::BrokerContext;
 
 pub(super) fn handle(

@@ -19,9 +19,9 @@ use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::ShareGroupHeartbeatRequest;
 use ottla_wire::text::Text;
 
-use super::authorization::Operation;
 use super::groups::client_of;
 use super::{Answer, Call};
+use crate::authorization::Operation;
 use crate::context::BrokerContext;
 
 /// Share-partitions of one group that are initialised at a time.

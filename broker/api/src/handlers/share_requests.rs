@@ -10,7 +10,7 @@ use ottla_coordinator::share_state::ShareKey;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 
-use super::authorization::{Access, Operation};
+use crate::authorization::{Access, Operation};
 use crate::context::BrokerContext;
 
 /// The acknowledgements for one partition: types for ranges of offsets, in the order of the request.

@@ -11,7 +11,7 @@ use ottla_wire::text::Text;
 use uuid::Uuid;
 
 use super::Call;
-use super::authorization::Operation;
+use crate::authorization::Operation;
 use crate::context::BrokerContext;
 
 /// A request for the state of a group's share-partitions.

@@ -6,11 +6,11 @@ use ottla_coordinator::group::StreamsGroupDescription;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
 
-use super::authorization::Operation;
 use super::groups::ResponseBudget;
 use super::lists::each_once;
 use super::streams_group_heartbeat::is_served;
 use super::{Answer, Call};
+use crate::authorization::Operation;
 use crate::context::BrokerContext;
 
 /// The status of a topology's description (KIP-1331) that was asked for: nobody has stored one, because there is no plugin that would.

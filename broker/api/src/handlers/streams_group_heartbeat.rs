@@ -17,11 +17,11 @@ use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::StreamsGroupHeartbeatRequest;
 use ottla_wire::text::Text;
 
-use super::authorization::{Access, Operation};
 use super::forward::QUOTA_EXCEEDED;
 use super::groups::client_of;
 use super::topic_creation::TopicCreation;
 use super::{Answer, Call};
+use crate::authorization::{Access, Operation};
 use crate::context::BrokerContext;
 
 /// Topics may be created within this time; else a later heartbeat asks again.

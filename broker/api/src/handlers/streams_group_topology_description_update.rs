@@ -9,8 +9,8 @@ use ottla_wire::messages::{
 };
 use ottla_wire::text::Text;
 
-use super::authorization::Operation;
 use super::{Answer, Call};
+use crate::authorization::Operation;
 use crate::context::BrokerContext;
 
 /// Kafka's own words: clients log them.

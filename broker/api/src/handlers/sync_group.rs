@@ -5,8 +5,8 @@ use std::sync::Arc;
 use ottla_coordinator::group::Sync;
 use ottla_wire::messages::SyncGroupRequest;
 
-use super::authorization::Operation;
 use super::{Answer, Call};
+use crate::authorization::Operation;
 use crate::context::BrokerContext;
 
 pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: SyncGroupRequest) -> Answer {

@@ -14,9 +14,9 @@ use ottla_wire::messages::txn_offset_commit_response::{Partition, Topic};
 use ottla_wire::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 use uuid::Uuid;
 
-use super::authorization::{Access, Operation};
 use super::offset_commit::check_topics;
 use super::{Answer, Call};
+use crate::authorization::{Access, Operation};
 use crate::context::BrokerContext;
 
 /// From this version on the group's partition is added here.

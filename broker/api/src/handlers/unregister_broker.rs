@@ -7,9 +7,9 @@ use ottla_proto::controller as proto;
 use ottla_wire::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use ottla_wire::text::Text;
 
-use super::authorization::REFUSED;
 use super::forward::submit;
 use super::{Answer, Call};
+use crate::authorization::REFUSED;
 use crate::context::BrokerContext;
 use crate::operations::permissions;
 

@@ -8,9 +8,9 @@ use ottla_proto::controller as proto;
 use ottla_wire::messages::{UnregisterControllerRequest, UnregisterControllerResponse};
 use ottla_wire::text::Text;
 
-use super::authorization::{Operation, REFUSED};
 use super::forward::submit;
 use super::{Answer, Call};
+use crate::authorization::{Operation, REFUSED};
 use crate::context::BrokerContext;
 
 /// The request names no timeout; this is the broker's `request.timeout.ms`.

@@ -10,9 +10,9 @@ use ottla_wire::messages::update_features_response::Result as Updated;
 use ottla_wire::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use ottla_wire::text::Text;
 
-use super::authorization::REFUSED;
 use super::forward::{patience, submit};
 use super::{Answer, Call};
+use crate::authorization::REFUSED;
 use crate::context::BrokerContext;
 use crate::operations::{controller, permissions};
 

@@ -15,9 +15,9 @@ use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::write_txn_markers_response::{Marker, Partition, Topic};
 use ottla_wire::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 
-use super::authorization::Operation;
 use super::lists::{looked_at, partitions_together};
 use super::{Answer, Call};
+use crate::authorization::Operation;
 use crate::context::BrokerContext;
 
 pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: WriteTxnMarkersRequest) -> Answer {

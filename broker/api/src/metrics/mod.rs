@@ -19,7 +19,6 @@ mod tier;
 mod topics;
 mod traffic;
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use prometheus_client::metrics::counter::Counter;
@@ -27,8 +26,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 
-use crate::context::BrokerContext;
-
+pub use node::watch;
 pub use requests::RequestTimes;
 pub use requests::{Handled, Pending};
 pub use traffic::{STEP_MS, TrafficHistory};
@@ -174,15 +172,6 @@ impl Metrics {
             tracing::error!(%error, "cannot encode metrics");
         }
         text
-    }
-
-    /// Adds what is read when scraped.
-    pub fn watch(&self, context: &Arc<BrokerContext>) {
-        self.register(|registry| {
-            registry.register_collector(Box::new(replicas::Replicas::new(Arc::clone(&context.replicas))));
-            registry.register_collector(Box::new(tier::Tier(Arc::clone(&context.replicas))));
-            registry.register_collector(Box::new(node::Node(Arc::downgrade(context))));
-        });
     }
 
     /// Adds metrics of other parts of the node to the page.

@@ -2,17 +2,28 @@
 //! (`FetchSessionCache`), groups (`group-coordinator-metrics`), and the levels of features (`MetadataLoader`).
 
 use std::fmt::{Debug, Error, Formatter};
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 
 use ottla_security::{Entrance, Memory};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet};
 
+use super::replicas::Replicas;
 use super::scrape::{counter, counters, gauge, gauges, whole};
+use super::tier::Tier;
 use crate::context::BrokerContext;
 
+/// Adds what is read during the scrape to the metrics of a broker.
+pub fn watch(context: &Arc<BrokerContext>) {
+    context.metrics.register(|registry| {
+        registry.register_collector(Box::new(Replicas::new(Arc::clone(&context.replicas))));
+        registry.register_collector(Box::new(Tier(Arc::clone(&context.replicas))));
+        registry.register_collector(Box::new(Node(Arc::downgrade(context))));
+    });
+}
+
 /// Holds no broker alive.
-pub(super) struct Node(pub(super) Weak<BrokerContext>);
+struct Node(Weak<BrokerContext>);
 
 impl Debug for Node {
     fn fmt(&self, formatter: &mut Formatter<'_>) -> std::fmt::Result {

@@ -21,6 +21,5 @@ mod writer;
 
 pub use limits::{ConnectionLimits, ConnectionMaxima, ConnectionRates, ConnectionRefusal};
 pub use listener::{Listener, ListenerOptions};
-pub use writer::FileRange;
 
 pub use connection::{ConnectionContext, Handler};

@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::*;
-use crate::handlers::{Answer, Client, Response};
+use crate::handlers::{Answer, Client, FileRange, Response};
 use crate::quotas::rate::Windows;
 use crate::quotas::{QuotaWindows, Quotas};
 

@@ -3,12 +3,10 @@
 //! file, one piece at a time. On systems other than Linux, it always does.
 
 use std::collections::VecDeque;
-use std::fs::File;
 use std::io;
 use std::io::IoSlice;
 use std::os::unix::fs::FileExt;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
@@ -19,7 +17,7 @@ use tokio::io::AsyncWrite;
 use tokio::net::TcpStream;
 
 use super::stream::{TlsWriter, WriteSide};
-use crate::handlers::Response;
+use crate::handlers::{FileRange, Response};
 
 /// Shorter ranges are read into memory and sent with the pieces around them: one system call instead of three.
 #[cfg(target_os = "linux")]
@@ -32,17 +30,6 @@ const SENDFILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 /// Bytes of a file to read at a time, for an encrypted socket or from the disk. They stay in memory until the client takes them.
 const CHUNK_BYTES: u64 = 256 * 1024;
-
-/// A range of a file that belongs to an answer.
-#[derive(Debug, Clone)]
-pub struct FileRange {
-    /// The file stays open until the bytes are sent, so that a deleted segment remains readable.
-    pub file: Arc<File>,
-    /// First byte.
-    pub position: u64,
-    /// Number of bytes.
-    pub length: u64,
-}
 
 enum Piece {
     Memory(Bytes),

@@ -4,7 +4,7 @@ use ottla_link::{LinkError, SubmitError};
 use ottla_metadata::decide::Refusal;
 use ottla_wire::error_code::ErrorCode;
 
-use crate::handlers::authorization::REFUSED;
+use crate::authorization::REFUSED;
 
 /// Why an operation failed as a whole. The text is for Kafka clients.
 #[derive(Debug, thiserror::Error)]

@@ -4,7 +4,7 @@ use ottla_metadata::acl::AuthorizerOptions;
 use ottla_proto::metadata::ResourceType;
 
 use super::OperationError;
-use crate::handlers::authorization::{Access, Operation, Permitted};
+use crate::authorization::{Access, Operation, Permitted};
 
 // The operations that need one right on the cluster. Pass them to `Access::cluster`.
 

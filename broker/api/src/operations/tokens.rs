@@ -11,7 +11,7 @@ use ottla_proto::controller as proto;
 use ottla_security::{Principal, TokenSecret};
 use ottla_wire::error_code::ErrorCode;
 
-use crate::handlers::authorization::{Access, Operation, Permitted};
+use crate::authorization::{Access, Operation, Permitted};
 
 /// Why a caller cannot work with tokens at all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

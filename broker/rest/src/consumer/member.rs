@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_api::handlers::authorization::Operation;
+use ottla_api::authorization::Operation;
 use ottla_metadata::config::get_i32;
 use ottla_metadata::internal_topics::is_internal;
 use ottla_wire::error_code::ErrorCode;

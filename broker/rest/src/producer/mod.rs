@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use ottla_api::BrokerContext;
-use ottla_api::handlers::authorization::Operation;
+use ottla_api::authorization::Operation;
 use ottla_api::identity::Identity;
 use ottla_api::quotas::QuotaKind;
 use ottla_api::relay::CLIENT_ID;

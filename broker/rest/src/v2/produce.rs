@@ -2,7 +2,7 @@
 
 use axum::body::Body;
 use axum::response::Response;
-use ottla_api::handlers::authorization::Operation;
+use ottla_api::authorization::Operation;
 use ottla_schema::Budget;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::response::Response;
-use ottla_api::handlers::authorization::Operation;
+use ottla_api::authorization::Operation;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::consumer::fetch::{Edge, Isolation, ReadOptions, edge_of, read};

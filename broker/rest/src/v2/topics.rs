@@ -2,7 +2,7 @@
 
 use axum::http::Method;
 use axum::response::Response;
-use ottla_api::handlers::authorization::Operation;
+use ottla_api::authorization::Operation;
 use ottla_metadata::image::{PartitionImage, TopicImage};
 use ottla_metadata::internal_topics::is_internal;
 use serde_json::{Map, Value, json};

@@ -9,7 +9,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use chrono::{DateTime, SecondsFormat};
 use futures_util::{FutureExt, stream};
-use ottla_api::handlers::authorization::Operation;
+use ottla_api::authorization::Operation;
 use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};

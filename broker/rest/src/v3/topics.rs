@@ -2,7 +2,7 @@
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use ottla_api::handlers::authorization::Operation;
+use ottla_api::authorization::Operation;
 use ottla_metadata::image::TopicImage;
 use ottla_metadata::internal_topics::is_internal;
 use ottla_wire::error_code::ErrorCode;

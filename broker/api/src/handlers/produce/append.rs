@@ -20,8 +20,8 @@ use super::growth::Growth;
 use super::response::{Place, Refusals, leader_of};
 use super::schemas::{append_quickly, append_slowly};
 use super::transactional::Verified;
+use crate::authorization::{Access, Operation};
 use crate::context::BrokerContext;
-use crate::handlers::authorization::{Access, Operation};
 use crate::handlers::{Answer, Call};
 use crate::quotas::WriteCharge;
 

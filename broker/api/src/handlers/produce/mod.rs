@@ -38,8 +38,8 @@ use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::produce_request::TopicData;
 use ottla_wire::messages::{ProduceRequest, ProduceResponse};
 
-use super::authorization::{Access, Operation};
 use super::{Answer, Call, Client};
+use crate::authorization::{Access, Operation};
 use crate::context::BrokerContext;
 use append::Append;
 use response::refuse_all;

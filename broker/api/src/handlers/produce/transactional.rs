@@ -18,9 +18,9 @@ use ottla_wire::records::BatchHeader;
 use ottla_wire::text::Text;
 
 use super::BY_ID_FROM;
+use crate::authorization::{Access, Operation};
 use crate::context::BrokerContext;
 use crate::handlers::Call;
-use crate::handlers::authorization::{Access, Operation};
 use crate::quotas::WriteCharge;
 
 /// From this version on the leader adds its partition to the transaction.

@@ -36,9 +36,6 @@ use uuid::Uuid;
 
 pub use ottla_metadata::acl::{AclOperation as Operation, AclResourceType as Resource};
 
-use super::Call;
-use crate::context::BrokerContext;
-
 /// The field of authorized operations when they were not asked for.
 pub const OPERATIONS_OMITTED: i32 = i32::MIN;
 
@@ -70,22 +67,6 @@ struct Bound {
     host: Arc<str>,
     /// It has not got past a listener that asks who clients are: what is allowed to everybody is not for it.
     by_name: bool,
-}
-
-impl BrokerContext {
-    /// The rights of the client that sent a request, according to the current ACLs.
-    pub fn access(&self, call: &Call) -> Access {
-        if self.authorizer.is_none() {
-            return Access::everything();
-        }
-        self.access_of(&call.principal.to_string().into(), &call.client_host)
-    }
-
-    /// The current rights of a principal (`type:name`) at an address. Use this after a wait: ACLs may have changed meanwhile.
-    pub fn access_of(&self, principal: &Arc<str>, host: &Arc<str>) -> Access {
-        let Some(options) = &self.authorizer else { return Access::everything() };
-        Access::new(options, self.image.current(), Arc::clone(principal), Arc::clone(host))
-    }
 }
 
 impl Access {
