@@ -134,6 +134,22 @@ async fn ask_once(channel: Channel) -> Result<(), Code> {
     asked.map(drop).map_err(|status| status.code())
 }
 
+/// No controller runs here, so only the node itself can answer.
+#[tokio::test]
+async fn a_node_that_forbids_topic_deletion_deletes_no_topic() {
+    const SSL: SecurityProtocol = SecurityProtocol::Ssl;
+    let mut properties = Authority::new().properties(Some("node"));
+    properties.insert("delete.topic.enable".to_owned(), "false".to_owned());
+    let address = serve(SSL, properties.clone(), alone()).await;
+    let security = open(SSL, &Arc::new(properties), alone());
+    let channel: Channel = security
+        .dial(&ControlRuntime::new(tokio::runtime::Handle::current()))
+        .channel(&Endpoint::from_shared(format!("http://{address}")).unwrap());
+    let request = DeleteTopicsRequest { names: vec!["orders".to_owned()] };
+    let reply = AdminClient::new(channel).delete_topics(request).await.unwrap().into_inner();
+    assert_eq!((&*reply.topics[0].name, &*reply.topics[0].error), ("orders", "TOPIC_DELETION_DISABLED"));
+}
+
 #[tokio::test]
 async fn a_certificate_says_who_calls() {
     const SSL: SecurityProtocol = SecurityProtocol::Ssl;

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use ottla_api::authorization::{Access, Operation};
 use ottla_api::operations::controller::code_of;
+use ottla_api::operations::permissions;
+use ottla_metadata::config::get_bool;
 use ottla_metadata::image::TopicImage;
 use ottla_metadata::internal_topics::is_internal;
 use ottla_proto::admin as proto;
@@ -154,6 +156,11 @@ pub(crate) async fn delete(
 ) -> Result<Vec<proto::TopicResult>, AdminError> {
     let access = node.rights.access(by)?;
     permit(names.iter().try_for_each(|name| access.topic(Operation::Delete, name)))?;
+    let is_enabled = get_bool(&node.properties, "delete.topic.enable");
+    if let Err((code, message)) = permissions::delete_topics(is_enabled) {
+        let refused = |name| result(name, &[], code.code().into(), message.to_owned());
+        return Ok(names.into_iter().map(refused).collect());
+    }
     let topics =
         names.into_iter().map(|name| controller::TopicName { name, topic_id: bytes::Bytes::new() }).collect();
     let command = controller::DeleteTopics { topics };

@@ -15,6 +15,7 @@ use super::forward::{QUOTA_EXCEEDED, Requester, check_resources, patience, submi
 use super::{Answer, Call};
 use crate::authorization::{Operation, REFUSED};
 use crate::context::BrokerContext;
+use crate::operations::permissions;
 use crate::quotas::changes;
 
 /// From this version on a client knows THROTTLING_QUOTA_EXCEEDED.
@@ -150,12 +151,8 @@ async fn delete(
             })
             .collect()
     };
-    if !context.options.delete_topic_enable {
-        let responses = refuse_all(
-            ErrorCode::TopicDeletionDisabled,
-            "topic deletion is disabled (delete.topic.enable=false)",
-        );
-        return DeleteTopicsResponse { responses, ..Default::default() };
+    if let Err((code, message)) = permissions::delete_topics(context.options.delete_topic_enable) {
+        return DeleteTopicsResponse { responses: refuse_all(code, message), ..Default::default() };
     }
     let command = proto::DeleteTopics {
         topics: asked

@@ -2,6 +2,7 @@
 
 use ottla_metadata::acl::AuthorizerOptions;
 use ottla_proto::metadata::ResourceType;
+use ottla_wire::error_code::ErrorCode;
 
 use super::OperationError;
 use crate::authorization::{Access, Operation, Permitted};
@@ -53,4 +54,12 @@ pub fn alter_configs<'a>(
         return Ok(());
     }
     values.try_for_each(|(setting, value)| access.group_setting(name, setting, value))
+}
+
+/// To delete any topic through this node. `is_enabled`: its `delete.topic.enable`. The active controller checks its own.
+pub fn delete_topics(is_enabled: bool) -> Result<(), (ErrorCode, &'static str)> {
+    if is_enabled {
+        return Ok(());
+    }
+    Err((ErrorCode::TopicDeletionDisabled, "topic deletion is disabled (delete.topic.enable=false)"))
 }
