@@ -136,3 +136,14 @@ fn features_change_by_command() {
     assert!(cluster.ottla(&["feature", "upgrade", "transaction.version", "9"]).unwrap().ok().is_err());
     assert!(cluster.ottla(&["feature", "downgrade", "metadata.version", "7"]).unwrap().ok().is_err());
 }
+
+#[test]
+fn a_broker_checks_its_new_settings_whichever_node_is_asked() {
+    let cluster = Cluster::start(2, &[]).unwrap();
+    let server = cluster.nodes[0].grpc();
+    for broker in ["1", "2"] {
+        let words = ["--server", &server, "config", "set", "cordoned.log.dirs=/no/such", "--broker", broker];
+        let refused = ottla_tests::ottla(&words, b"").unwrap();
+        assert!(refused.stderr.contains("/no/such is not one of log.dirs"), "{broker}: {}", refused.stderr);
+    }
+}

@@ -265,7 +265,7 @@ fn refused_entry(entry: &RefusedEntry) -> proto::RefusedEntry {
 }
 
 /// gRPC addresses of the running brokers.
-fn grpc_endpoints(image: &MetadataImage) -> BTreeMap<i32, String> {
+pub(super) fn grpc_endpoints(image: &MetadataImage) -> BTreeMap<i32, String> {
     image
         .brokers()
         .filter(|broker| !broker.fenced && !broker.grpc_endpoint.is_empty())

@@ -1,6 +1,7 @@
 //! Reads and changes the properties of topics, brokers, groups and the cluster. The answer also says where each value comes from.
 
 use std::collections::HashSet;
+use std::time::Duration;
 
 use ottla_api::authorization::Operation;
 use ottla_api::operations::controller::outcome;
@@ -9,11 +10,16 @@ use ottla_metadata::config::{self, DescribedConfig};
 use ottla_metadata::image::BrokerId;
 use ottla_proto::admin as proto;
 use ottla_proto::admin::ConfigScope;
+use ottla_proto::admin::admin_client::AdminClient;
 use ottla_proto::controller;
 use ottla_proto::metadata::ResourceType;
 use ottla_wire::error_code::ErrorCode;
 
+use super::cluster::grpc_endpoints;
 use super::{AdminError, Kind, Node, Requester, permit};
+
+/// How long another broker has to check a change of its properties.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The properties of a resource; only those in `keys`, unless that is empty.
 pub(crate) async fn describe(
@@ -94,6 +100,7 @@ pub(crate) async fn alter(
     let (access, scope) = (node.rights.access(by)?, request.scope());
     permit(permissions::alter_configs(&access, type_number(scope), &request.name, values))?;
     let resource_name = resource_name(scope, &request.name)?;
+    check_at_other_broker(node, by, &request).await?;
     let set = request.set.into_iter().map(|(name, value)| controller::ConfigChange {
         name,
         operation: controller::ConfigOperation::Set.into(),
@@ -123,6 +130,33 @@ pub(crate) async fn alter(
     let altered = reply.resources.into_iter().try_for_each(|one| outcome(one.error_code, one.message));
     altered
         .map_err(|error| AdminError::from(error).with_hint("'ottla config reference' lists all properties"))
+}
+
+/// Only a broker itself can check its key stores and log directories, so it gets the change as a dry run first. If it does not answer,
+/// the change goes on: it may be the one that lets the broker start again.
+async fn check_at_other_broker(
+    node: &Node,
+    by: &Requester,
+    request: &proto::AlterConfigsRequest,
+) -> Result<(), AdminError> {
+    // Such a dry run is not passed on again: after a change of addresses, it could go round in circles.
+    if request.scope() != ConfigScope::Broker || (by.is_node && request.validate_only) {
+        return Ok(());
+    }
+    let other = BrokerId::named(&request.name).filter(|id| id.0 != node.id);
+    let endpoint = other.and_then(|id| grpc_endpoints(&node.image.current()).remove(&id.0));
+    let Some(channel) = endpoint.and_then(|endpoint| node.controller.channel(&endpoint).ok()) else {
+        return Ok(());
+    };
+    let mut client = AdminClient::new(channel);
+    let dry_run = client.alter_configs(proto::AlterConfigsRequest { validate_only: true, ..request.clone() });
+    let Ok(Err(refusal)) = tokio::time::timeout(CHECK_TIMEOUT, dry_run).await else { return Ok(()) };
+    // The broker's own check refuses with this code. What the controller refuses, it will refuse again.
+    let code = refusal.metadata().get("ottla-error-code").and_then(|code| code.to_str().ok());
+    if code == Some(ErrorCode::InvalidRequest.name()) {
+        return Err(AdminError::invalid(refusal.message(), "nothing was changed"));
+    }
+    Ok(())
 }
 
 fn resource_type(scope: ConfigScope) -> ResourceType {
