@@ -21,7 +21,7 @@ pub(crate) async fn create(
     let owner = if request.owner.is_empty() { caller.clone() } else { principal(&request.owner)? };
     permit(tokens.check_owner(&access, &owner))?;
     let renewers = request.renewers.iter().map(|text| principal(text)).collect::<Result<Vec<_>, _>>()?;
-    let command = tokens.create(&owner, &renewers, request.lifetime_ms);
+    let command = tokens.create(&owner, &renewers, request.lifetime_ms)?;
     let id = command.token_id.clone();
     let reply = node.changes.submit(&by.principal, command).await?;
     Ok(proto::Token {

@@ -14,9 +14,6 @@ use super::{Answer, Call};
 use crate::context::BrokerContext;
 use crate::operations::tokens::owner as owner_of;
 
-/// The only type of principals that tokens are for.
-const USER: &str = "User";
-
 pub(super) fn handle(
     context: &Arc<BrokerContext>,
     call: Call,
@@ -30,7 +27,9 @@ pub(super) fn handle(
         },
         _ => owner_of(&call.principal),
     };
-    if let Err(code) = check(&context, &call, &request, &owner) {
+    let permitted =
+        tokens(&context, &call).and_then(|tokens| tokens.check_owner(&context.access(&call), &owner));
+    if let Err(code) = permitted {
         return call.ready(&answer(&call, &owner, Err(code)));
     }
     let at = call.clone();
@@ -38,19 +37,6 @@ pub(super) fn handle(
         let created = create(&context, &at, &request, &owner).await;
         answer(&at, &owner, created)
     })
-}
-
-fn check(
-    context: &BrokerContext,
-    call: &Call,
-    request: &CreateDelegationTokenRequest,
-    owner: &Owner,
-) -> Result<(), ErrorCode> {
-    tokens(context, call)?.check_owner(&context.access(call), owner)?;
-    if request.renewers.iter().any(|renewer| *renewer.principal_type != *USER) {
-        return Err(ErrorCode::InvalidPrincipalType);
-    }
-    Ok(())
 }
 
 /// A new token: its id, its HMAC and its times.
@@ -71,7 +57,7 @@ async fn create(
             name: renewer.principal_name.to_string(),
         })
         .collect();
-    let command = tokens.create(owner, &renewers, request.max_lifetime_ms);
+    let command = tokens.create(owner, &renewers, request.max_lifetime_ms).map_err(|error| error.code())?;
     let token_id = command.token_id.clone();
     let reply = carry_out(context, call, command).await?;
     let hmac = tokens.hmac(&token_id);

@@ -23,6 +23,17 @@ pub enum OperationError {
     NoController(#[from] LinkError),
 }
 
+impl OperationError {
+    /// The code in a Kafka response.
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            Self::Denied(code) | Self::Refused(code, _) => *code,
+            Self::NoAuthorizer => ErrorCode::SecurityDisabled,
+            Self::NoController(_) => ErrorCode::RequestTimedOut,
+        }
+    }
+}
+
 impl From<SubmitError> for OperationError {
     fn from(error: SubmitError) -> Self {
         match error {
@@ -41,11 +52,6 @@ impl From<Refusal> for OperationError {
 /// The code and the message in a Kafka response.
 impl From<OperationError> for (ErrorCode, String) {
     fn from(error: OperationError) -> Self {
-        let code = match error {
-            OperationError::Denied(code) | OperationError::Refused(code, _) => code,
-            OperationError::NoAuthorizer => ErrorCode::SecurityDisabled,
-            OperationError::NoController(_) => ErrorCode::RequestTimedOut,
-        };
-        (code, error.to_string())
+        (error.code(), error.to_string())
     }
 }

@@ -11,6 +11,7 @@ use ottla_proto::controller as proto;
 use ottla_security::{Principal, TokenSecret};
 use ottla_wire::error_code::ErrorCode;
 
+use super::OperationError;
 use crate::authorization::{Access, Operation, Permitted};
 
 /// Why a caller cannot work with tokens at all.
@@ -37,6 +38,15 @@ impl NoTokens {
 /// A principal in the form that the metadata use.
 pub fn owner(principal: &Principal) -> Owner {
     Owner { kind: principal.principal_type.to_string(), name: principal.name.to_string() }
+}
+
+/// The controller checks this too, but by then the request has counted against the caller's quota.
+fn check_renewers(renewers: &[Owner]) -> Result<(), OperationError> {
+    if renewers.iter().all(|renewer| renewer.kind == "User") {
+        return Ok(());
+    }
+    let message = "a token's renewers must be principals of type User".to_owned();
+    Err(OperationError::Refused(ErrorCode::InvalidPrincipalType, message))
 }
 
 /// The tokens, for a caller who may work with them.
@@ -76,15 +86,16 @@ impl<'a> Tokens<'a> {
         owner: &Owner,
         renewers: &[Owner],
         lifetime_ms: i64,
-    ) -> proto::CreateDelegationToken {
-        proto::CreateDelegationToken {
+    ) -> Result<proto::CreateDelegationToken, OperationError> {
+        check_renewers(renewers)?;
+        Ok(proto::CreateDelegationToken {
             token_id: ottla_security::tokens::new_id(),
             owner: Some(owner.to_proto()),
             requester: Some(self.requester.to_proto()),
             renewers: renewers.iter().map(Owner::to_proto).collect(),
             lifetime_ms,
             now_ms: Clock::wall_ms(),
-        }
+        })
     }
 
     /// The command that renews a token. The controller checks that the caller may.
@@ -127,5 +138,18 @@ impl<'a> Tokens<'a> {
     /// Empty if there is no such token, as the controller will say.
     fn id_of(&self, image: &MetadataImage, hmac: &[u8]) -> String {
         self.secret.find(hmac, image).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_users_can_be_renewers() {
+        let renewer = |kind: &str| Owner { kind: kind.to_owned(), name: "bob".to_owned() };
+        assert!(check_renewers(&[renewer("User")]).is_ok());
+        let refused = check_renewers(&[renewer("User"), renewer("Group")]).unwrap_err();
+        assert_eq!(refused.code(), ErrorCode::InvalidPrincipalType);
     }
 }
