@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_link::log_limit::{LogLimit, cut};
-use ottla_metadata::image::BrokerId;
+use ottla_metadata::image::{BrokerId, MetadataImage};
 use ottla_proto::controller as proto;
 use ottla_proto::metadata::ResourceType;
 use ottla_security::Principal;
@@ -119,25 +119,36 @@ pub(super) fn alter_and_answer<Response: Message>(
 ) -> Answer {
     let mut throttle_time_ms = 0;
     let (api_key, version) = (call.api_key, call.version);
+    let mut rights: Vec<Permitted> = Vec::new();
     let admitted = check_resources(alterations.iter().map(|one| one.changes.len())).and_then(|()| {
-        let charged = charge(context, &call, &alterations, mode);
+        let access = context.access(&call);
+        rights = alterations.iter().map(|alteration| check_rights(&access, alteration)).collect();
+        let charged =
+            charge(context, &call, count_changes(&context.image.current(), &alterations, &rights), mode);
         throttle_time_ms = charged.unwrap_or_else(|wait_ms| wait_ms);
         charged.map_err(|_| (ErrorCode::ThrottlingQuotaExceeded, Text::from_static(OVER_QUOTA)))
     });
     if let Err((code, message)) = admitted {
-        let mut refused = alterations.into_iter().map(|alteration| Altered {
-            error_code: code.code(),
-            error_message: Some(message.clone()),
-            resource_type: alteration.resource_type,
-            resource_name: alteration.resource_name,
+        let mut rights = rights.into_iter();
+        let mut refused = alterations.into_iter().map(|alteration| {
+            let denied = rights.next().and_then(Result::err);
+            Altered {
+                error_code: denied.unwrap_or(code).code(),
+                error_message: Some(if denied.is_some() {
+                    Text::from_static(REFUSED)
+                } else {
+                    message.clone()
+                }),
+                resource_type: alteration.resource_type,
+                resource_name: alteration.resource_name,
+            }
         });
         return tell_later(call.ready(&to_response(&mut refused)), api_key, version, throttle_time_ms);
     }
     let (context, requester) = (Arc::clone(context), Requester::from(&call));
-    let access = context.access(&call);
     let by = Arc::clone(&call.principal);
     let answer = call.exclusive(async move {
-        let outcomes = alter(&context, &requester, &access, &by, &alterations, mode).await;
+        let outcomes = alter(&context, &requester, &rights, &by, &alterations, mode).await;
         let mut altered = alterations.into_iter().zip(outcomes).map(|(alteration, outcome)| {
             let (code, message) = outcome.err().unzip();
             Altered {
@@ -153,21 +164,25 @@ pub(super) fn alter_and_answer<Response: Message>(
 }
 
 /// Counts the changes against the client's quota; gives how long the client is to be quiet, in milliseconds. `Err`: they must be refused.
-fn charge(context: &BrokerContext, call: &Call, alterations: &[Alteration], mode: Mode) -> Result<i32, i32> {
-    let image = context.image.current();
+fn charge(context: &BrokerContext, call: &Call, changes: u32, mode: Mode) -> Result<i32, i32> {
+    if mode.validate_only || changes == 0 {
+        return Ok(0);
+    }
+    context.quotas.count_settings(&call.principal, call.client_name(), changes)
+}
+
+/// What counts against the quota. As with topics, what the client may not change does not.
+fn count_changes(image: &MetadataImage, alterations: &[Alteration], rights: &[Permitted]) -> u32 {
     let count = |alteration: &Alteration| {
         let settings = alteration
             .changes
             .iter()
             .map(|change| (&*change.name, i32::from(change.operation), change.value.as_deref()));
-        changes::of_settings(&image, (alteration.resource_type.into(), &alteration.resource_name), settings)
+        changes::of_settings(image, (alteration.resource_type.into(), &alteration.resource_name), settings)
     };
-    let stored = alterations.iter().filter(|alteration| alteration.resource_type != BROKER_LOGGER);
-    let changes = stored.map(count).fold(0, u32::saturating_add);
-    if mode.validate_only || changes == 0 {
-        return Ok(0);
-    }
-    context.quotas.count_settings(&call.principal, call.client_name(), changes)
+    let permitted = alterations.iter().zip(rights).filter(|(_, right)| right.is_ok()).map(|(one, _)| one);
+    let stored = permitted.filter(|alteration| alteration.resource_type != BROKER_LOGGER);
+    stored.map(count).fold(0, u32::saturating_add)
 }
 
 /// The type and name of a resource, which identify it.
@@ -193,15 +208,15 @@ fn check_rights(access: &Access, alteration: &Alteration) -> Permitted {
 async fn alter(
     context: &Arc<BrokerContext>,
     requester: &Requester,
-    access: &Access,
+    rights: &[Permitted],
     by: &Principal,
     alterations: &[Alteration],
     mode: Mode,
 ) -> Vec<Outcome> {
     let mut outcomes = Vec::with_capacity(alterations.len());
     let repeated = repeated(alterations);
-    for alteration in alterations {
-        outcomes.push(match check_rights(access, alteration) {
+    for (alteration, right) in alterations.iter().zip(rights) {
+        outcomes.push(match *right {
             Ok(()) if repeated.contains(&key(alteration)) => {
                 Err((ErrorCode::InvalidRequest, REPEATED.to_owned()))
             }
@@ -360,5 +375,16 @@ mod tests {
             assert!((1..=1_000).contains(&lines), "{resource_type:?}: {lines}");
         }
         assert_eq!(lines(ResourceType::Broker, 1_000), 1_000, "changes to brokers are always logged");
+    }
+
+    #[test]
+    fn what_a_client_may_not_change_does_not_count_against_its_quota() {
+        let asked = ["own", "foreign"].map(|name| Alteration {
+            resource_type: 2,
+            resource_name: Text::from_static(name),
+            changes: vec![Change::set(Text::from("retention.ms"), Some(Text::from("1")))],
+        });
+        let count = |second| count_changes(&MetadataImage::default(), &asked, &[Ok(()), second]);
+        assert_eq!((count(Ok(())), count(Err(ErrorCode::TopicAuthorizationFailed))), (2, 1));
     }
 }
