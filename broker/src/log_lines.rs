@@ -7,14 +7,8 @@ use std::path::{Path, PathBuf};
 const REACHED_BY_CLIENTS: [&str; 4] = ["admin/src", "api/src", "coordinator_runtime/src", "security/src"];
 
 /// Lines without a limit, by their texts.
-const UNLIMITED: [&str; 20] = [
-    // The audit log names every change. A change costs an entry in the log of the cluster, and needs a right.
-    "{deed}",
-    "ACL removed",
-    "ACL added",
-    "quota changed",
-    "SCRAM credentials changed",
-    "delegation token changed",
+const UNLIMITED: [&str; 14] = [
+    // The audit log names each of these changes. A change costs a write, and needs a right.
     "schema registry changed",
     "took over the tiered storage of another cluster",
     // Files and properties change, not requests.

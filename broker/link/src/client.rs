@@ -96,23 +96,35 @@ impl ControllerClient {
         question: impl Into<Question<R>>,
         patience: Duration,
     ) -> Result<Decided<R>, SubmitError> {
+        self.submit_and_observe(question, patience, |_, _| {}).await
+    }
+
+    /// As [`Self::submit`], and shows the command together with the controller's reply to `observe`. For the audit log.
+    pub async fn submit_and_observe<R>(
+        &self,
+        question: impl Into<Question<R>>,
+        patience: Duration,
+        observe: impl FnOnce(&proto::command::Command, &proto::CommandReply),
+    ) -> Result<Decided<R>, SubmitError> {
         let (command, read) = question.into().split();
         check_size(&command).map_err(|refusal| SubmitError::Refused(refusal.code, refusal.message))?;
-        read(self.send(command, patience).await?)
+        let reply = self.send(&command, patience).await?;
+        observe(&command, &reply);
+        read(reply)
     }
 
     async fn send(
         &self,
-        command: proto::command::Command,
+        command: &proto::command::Command,
         patience: Duration,
     ) -> Result<proto::CommandReply, LinkError> {
         let command_id = bytes::Bytes::copy_from_slice(uuid::Uuid::new_v4().as_bytes());
-        let command = proto::Command { command_id, command: Some(command) };
         let attempts = AtomicU32::new(0);
         let mut reply = self
             .on_leader(patience, CALL_TIMEOUT, |mut client| {
                 attempts.fetch_add(1, Ordering::Relaxed);
-                let command = command.clone();
+                let command =
+                    proto::Command { command_id: command_id.clone(), command: Some(command.clone()) };
                 async move { client.submit(command).await.map(tonic::Response::into_inner) }
             })
             .await?;

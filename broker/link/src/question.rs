@@ -36,7 +36,7 @@ pub enum SubmitError {
 }
 
 impl<R> Question<R> {
-    /// For quotas and the audit log.
+    /// For quotas.
     pub fn command(&self) -> &Command {
         &self.command
     }

@@ -6,7 +6,9 @@ use ottla_tests::{Cluster, Connection, Output, eventually, ottla};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::create_acls_request::Creation;
 use ottla_wire::messages::fetch_request::{Partition, Topic};
-use ottla_wire::messages::{CreateAclsRequest, FetchRequest, SaslAuthenticateRequest, SaslHandshakeRequest};
+use ottla_wire::messages::{
+    CreateAclsRequest, DeleteTopicsRequest, FetchRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
+};
 
 const AUTHORIZER: (&str, &str) =
     ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
@@ -293,4 +295,20 @@ fn the_audit_log_has_only_what_changed() {
         assert_eq!(client.call(3, &request).unwrap().results[0].error_code, 0);
     }
     assert_eq!(lines(&cluster), expected + 1, "{}", cluster.logs());
+}
+
+#[test]
+fn the_audit_log_names_deleted_topics_on_every_port_and_none_that_failed() {
+    let cluster = Cluster::start(1, &[]).unwrap();
+    for topic in ["first", "second"] {
+        cluster.create_topic(topic, 1, 1, &[]).unwrap();
+    }
+    ok(&cluster, "topic delete first --yes");
+    let topic_names = vec!["second".into(), "missing".into()];
+    let request = DeleteTopicsRequest { topic_names, timeout_ms: 30_000, ..Default::default() };
+    Connection::open(&cluster.bootstrap(), Duration::from_secs(30)).unwrap().call(4, &request).unwrap();
+    let logs = cluster.logs();
+    let is_deletion = |line: &&str| line.contains("ottla::audit") && line.contains("topic deleted");
+    let lines: Vec<&str> = logs.lines().filter(is_deletion).collect();
+    assert!(lines.len() == 2 && lines[0].contains("first") && lines[1].contains("second"), "{logs}");
 }

@@ -1,6 +1,7 @@
 //! Lists, adds and removes ACLs. Callers name the parts of an ACL with words, not with Kafka's numbers.
 
 use bytes::Bytes;
+use ottla_api::operations::acl_words::{OPERATIONS, PATTERNS, PERMISSIONS, RESOURCES};
 use ottla_api::operations::controller::outcome;
 use ottla_api::operations::{OperationError, permissions};
 use ottla_metadata::acl::{Acl, AclOperation, AclResourceType, PatternType, Permission};
@@ -16,35 +17,6 @@ use super::{AdminError, Node, Requester};
 const ANY: i32 = 1;
 /// The number of a pattern filter that means every rule that holds for the name.
 const MATCH: i32 = 2;
-
-pub(super) const RESOURCES: [(&str, AclResourceType); 6] = [
-    ("topic", AclResourceType::Topic),
-    ("group", AclResourceType::Group),
-    ("cluster", AclResourceType::Cluster),
-    ("transactional-id", AclResourceType::TransactionalId),
-    ("delegation-token", AclResourceType::DelegationToken),
-    ("user", AclResourceType::User),
-];
-pub(super) const PATTERNS: [(&str, PatternType); 2] =
-    [("literal", PatternType::Literal), ("prefixed", PatternType::Prefixed)];
-pub(super) const OPERATIONS: [(&str, AclOperation); 14] = [
-    ("all", AclOperation::All),
-    ("read", AclOperation::Read),
-    ("write", AclOperation::Write),
-    ("create", AclOperation::Create),
-    ("delete", AclOperation::Delete),
-    ("alter", AclOperation::Alter),
-    ("describe", AclOperation::Describe),
-    ("cluster-action", AclOperation::ClusterAction),
-    ("describe-configs", AclOperation::DescribeConfigs),
-    ("alter-configs", AclOperation::AlterConfigs),
-    ("idempotent-write", AclOperation::IdempotentWrite),
-    ("create-tokens", AclOperation::CreateTokens),
-    ("describe-tokens", AclOperation::DescribeTokens),
-    ("two-phase-commit", AclOperation::TwoPhaseCommit),
-];
-pub(super) const PERMISSIONS: [(&str, Permission); 2] =
-    [("deny", Permission::Deny), ("allow", Permission::Allow)];
 
 /// The ACLs that match a filter, in order.
 pub(crate) async fn list(

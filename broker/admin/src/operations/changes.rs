@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_api::operations::OperationError;
 use ottla_api::operations::controller::await_image;
+use ottla_api::operations::{OperationError, audit};
 use ottla_api::quotas::{Quotas, changes};
 use ottla_link::{ControllerClient, ImageHandle, Question};
 use ottla_metadata::config::get_i32;
@@ -14,7 +14,6 @@ use ottla_proto::controller;
 use ottla_security::Principal;
 use ottla_wire::error_code::ErrorCode;
 
-use super::audit;
 use super::error::{AdminError, Kind};
 use super::rights::Rights;
 
@@ -81,11 +80,8 @@ impl Changes {
     ) -> Result<R, AdminError> {
         let question = question.into();
         self.check_change(by).await?;
-        let (deed, what) = audit::deed(question.command());
-        let decided = self.controller.submit(question, PATIENCE).await.map_err(OperationError::from)?;
-        if !decided.unchanged {
-            tracing::info!(target: "ottla::audit", %by, plane = "admin", what, "{deed}");
-        }
+        let decided = self.controller.submit_and_observe(question, PATIENCE, audit::log(by, "admin")).await;
+        let decided = decided.map_err(OperationError::from)?;
         Ok(await_image(&self.image, decided, PATIENCE).await)
     }
 

@@ -8,12 +8,10 @@
 //! | `node` | what operations use of a node |
 //! | `rights` | who asks, and what they may do |
 //! | `changes` | the way of every change: quota, controller, audit log, wait |
-//! | `audit` | the words of the audit log |
 //! | `error` | why an operation failed |
 //! | `topics`, `configs`, `partitions`, `acls`, `users`, `quotas`, `tokens`, `cluster`, `features`, `quorum` | the operations, one file for each subject |
 
 pub(crate) mod acls;
-mod audit;
 mod changes;
 pub(crate) mod cluster;
 pub(crate) mod configs;

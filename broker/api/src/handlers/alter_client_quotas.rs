@@ -43,12 +43,9 @@ async fn alter(
         validate_only: request.validate_only,
         entries: request.entries.iter().map(alteration).collect(),
     };
-    match submit(context, command, REQUEST_TIMEOUT).await {
+    match submit(context, &call.principal, command, REQUEST_TIMEOUT).await {
         Ok(reply) => {
             let entry = |(asked, altered): (&Asked, proto::AlteredQuota)| {
-                if altered.error_code == 0 && !altered.unchanged && !request.validate_only {
-                    tracing::info!(target: "ottla::audit", by = %call.principal, change = ?asked, "quota changed");
-                }
                 answer(asked, code_of(altered.error_code), message_of(altered.error_code, altered.message))
             };
             AlterClientQuotasResponse {

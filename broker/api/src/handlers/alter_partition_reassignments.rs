@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ottla_proto::controller as proto;
+use ottla_security::Principal;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::alter_partition_reassignments_response::{Partition, Response};
 use ottla_wire::messages::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
@@ -29,11 +30,13 @@ pub(super) fn handle(
         refuse(&mut response, code, REFUSED);
         return call.ready(&response);
     }
-    call.exclusive(async move { alter(&context, version, request).await })
+    let by = Arc::clone(&call.principal);
+    call.exclusive(async move { alter(&context, &by, version, request).await })
 }
 
 async fn alter(
     context: &BrokerContext,
+    by: &Principal,
     version: i16,
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
@@ -63,7 +66,8 @@ async fn alter(
             })
             .collect(),
     };
-    let outcome = submit(context, command, patience(request.timeout_ms)).await.map(|reply| reply.partitions);
+    let outcome =
+        submit(context, by, command, patience(request.timeout_ms)).await.map(|reply| reply.partitions);
     match outcome {
         Ok(outcomes) => response.responses = answers(outcomes),
         Err((code, message)) => refuse(&mut response, code, &message),

@@ -64,17 +64,12 @@ async fn alter(
         deletions: request.deletions.iter().map(removal).collect(),
         upsertions: request.upsertions.into_iter().map(upsertion).collect(),
     };
-    match submit(context, command, REQUEST_TIMEOUT).await {
+    match submit(context, &call.principal, command, REQUEST_TIMEOUT).await {
         Ok(reply) => {
-            let altered = |altered: proto::AlteredScramUser| {
-                if altered.error_code == 0 && !altered.unchanged {
-                    tracing::info!(target: "ottla::audit", by = %call.principal, user = altered.user, "SCRAM credentials changed");
-                }
-                Altered {
-                    user: Text::from(altered.user),
-                    error_code: code_of(altered.error_code).code(),
-                    error_message: message_of(altered.error_code, altered.message),
-                }
+            let altered = |altered: proto::AlteredScramUser| Altered {
+                user: Text::from(altered.user),
+                error_code: code_of(altered.error_code).code(),
+                error_message: message_of(altered.error_code, altered.message),
             };
             AlterUserScramCredentialsResponse {
                 results: reply.users.into_iter().map(altered).collect(),

@@ -6,11 +6,9 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_link::log_limit::{LogLimit, cut};
 use ottla_metadata::image::{BrokerId, MetadataImage};
 use ottla_proto::controller as proto;
 use ottla_proto::metadata::ResourceType;
-use ottla_security::Principal;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::Message;
 use ottla_wire::text::Text;
@@ -73,34 +71,6 @@ pub(super) struct Mode {
 /// What became of a resource; an error comes with its text.
 pub(super) type Outcome = Result<(), (ErrorCode, String)>;
 
-/// Whether the audit log gets a line about a change, and how many had none since the last one. A right on a prefix is enough to change
-/// topics and groups, and one request can name thousands, so their lines have a limit. Everything else needs a right on the cluster.
-fn audit_line(by: &Principal, alteration: &Alteration) -> Option<u64> {
-    static TOPICS: LogLimit = LogLimit::of_events();
-    static GROUPS: LogLimit = LogLimit::of_events();
-    let limit = match ResourceType::try_from(i32::from(alteration.resource_type)) {
-        Ok(ResourceType::Topic) => &TOPICS,
-        Ok(ResourceType::Group) => &GROUPS,
-        _ => return Some(0),
-    };
-    // With the values: another value is another change.
-    let changes: Vec<_> = alteration
-        .changes
-        .iter()
-        .map(|change| (&*change.name, change.operation, change.value.as_deref()))
-        .collect();
-    limit.line(&(by, &*alteration.resource_name, changes))
-}
-
-/// Names alone: a value may be a secret.
-fn audit(by: &Principal, alteration: &Alteration) {
-    let Some(left_out) = audit_line(by, alteration) else { return };
-    let names: Vec<&str> = alteration.changes.iter().map(|change| &*change.name).collect();
-    let (resource_type, resource) = (alteration.resource_type, cut(&alteration.resource_name));
-    let resource = &*resource;
-    tracing::info!(target: "ottla::audit", %by, resource_type, resource, ?names, left_out, "configs changed");
-}
-
 /// What the answer says of a resource.
 pub(super) struct Altered {
     pub(super) error_code: i16,
@@ -146,9 +116,8 @@ pub(super) fn alter_and_answer<Response: Message>(
         return tell_later(call.ready(&to_response(&mut refused)), api_key, version, throttle_time_ms);
     }
     let (context, requester) = (Arc::clone(context), Requester::from(&call));
-    let by = Arc::clone(&call.principal);
     let answer = call.exclusive(async move {
-        let outcomes = alter(&context, &requester, &rights, &by, &alterations, mode).await;
+        let outcomes = alter(&context, &requester, &rights, &alterations, mode).await;
         let mut altered = alterations.into_iter().zip(outcomes).map(|(alteration, outcome)| {
             let (code, message) = outcome.err().unzip();
             Altered {
@@ -209,7 +178,6 @@ async fn alter(
     context: &Arc<BrokerContext>,
     requester: &Requester,
     rights: &[Permitted],
-    by: &Principal,
     alterations: &[Alteration],
     mode: Mode,
 ) -> Vec<Outcome> {
@@ -249,8 +217,6 @@ async fn alter(
             for (at, altered) in admitted.into_iter().zip(altered) {
                 if altered.error_code != 0 {
                     outcomes[at] = Err((code_of(altered.error_code), altered.message));
-                } else if !mode.validate_only && !altered.unchanged {
-                    audit(by, &alterations[at]);
                 }
             }
         }
@@ -344,18 +310,6 @@ fn to_command(alteration: &Alteration) -> proto::ConfigAlteration {
 mod tests {
     use super::*;
 
-    /// Lines about the same change of many resources.
-    fn lines(resource_type: ResourceType, count: usize) -> usize {
-        let by = Principal::user("alice");
-        let resource_type = i8::try_from(i32::from(resource_type)).unwrap();
-        let is_told = |number: &usize| {
-            let changes = vec![Change::set(Text::from("a"), Some(Text::from("1")))];
-            let resource_name = Text::from(format!("alice-{number}"));
-            audit_line(&by, &Alteration { resource_type, resource_name, changes }).is_some()
-        };
-        (0..count).filter(is_told).count()
-    }
-
     /// The first could be refused here for its value, and the controller would find nothing wrong with the second alone.
     #[test]
     fn a_resource_that_is_named_twice_is_found_before_anything_is_checked() {
@@ -366,15 +320,6 @@ mod tests {
         };
         let asked = [alteration(32, "g"), alteration(32, "h"), alteration(2, "h"), alteration(32, "g")];
         assert_eq!(repeated(&asked), BTreeSet::from([(32, &Text::from_static("g"))]));
-    }
-
-    #[test]
-    fn a_right_on_a_prefix_cannot_fill_the_audit_log() {
-        for resource_type in [ResourceType::Topic, ResourceType::Group] {
-            let lines = lines(resource_type, 10_000);
-            assert!((1..=1_000).contains(&lines), "{resource_type:?}: {lines}");
-        }
-        assert_eq!(lines(ResourceType::Broker, 1_000), 1_000, "changes to brokers are always logged");
     }
 
     #[test]

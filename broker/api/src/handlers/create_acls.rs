@@ -38,11 +38,10 @@ fn refuse_all(count: usize, code: ErrorCode, message: &str) -> CreateAclsRespons
 async fn create(context: &BrokerContext, call: &Call, request: CreateAclsRequest) -> CreateAclsResponse {
     let acls = request.creations.iter().map(record).collect();
     let command = proto::CreateAcls { acls };
-    match submit(context, command, REQUEST_TIMEOUT).await {
+    match submit(context, &call.principal, command, REQUEST_TIMEOUT).await {
         Ok(reply) => {
             for (asked, created) in request.creations.iter().zip(&reply.acls) {
                 if created.error_code == 0 && !created.unchanged {
-                    tracing::info!(target: "ottla::audit", by = %call.principal, rule = ?asked, "ACL added");
                     warn_of_mistake(asked);
                 }
             }

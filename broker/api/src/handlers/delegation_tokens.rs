@@ -28,10 +28,7 @@ pub(super) async fn carry_out(
         return Err(ErrorCode::ThrottlingQuotaExceeded);
     }
     match submit_in_turn(context, &Requester::from(call), question, REQUEST_TIMEOUT).await {
-        Ok(reply) => {
-            tracing::info!(target: "ottla::audit", by = %call.principal, api = ?call.api_key, "delegation token changed");
-            Ok(reply)
-        }
+        Ok(reply) => Ok(reply),
         Err((code, message)) => {
             static REFUSED: LogLimit = LogLimit::of_events();
             if let Some(left_out) = REFUSED.line(&(&call.principal, code.code())) {

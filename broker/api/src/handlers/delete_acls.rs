@@ -39,11 +39,8 @@ async fn delete(context: &BrokerContext, call: &Call, request: DeleteAclsRequest
     let count = request.filters.len();
     let filters = request.filters.into_iter().map(filter).collect();
     let command = proto::DeleteAcls { filters };
-    match submit(context, command, REQUEST_TIMEOUT).await {
+    match submit(context, &call.principal, command, REQUEST_TIMEOUT).await {
         Ok(reply) => {
-            for rule in reply.filters.iter().flat_map(|found| &found.acls) {
-                tracing::info!(target: "ottla::audit", by = %call.principal, ?rule, "ACL removed");
-            }
             let result = |found: proto::DeletedAcls| FilterResult {
                 error_code: code_of(found.error_code).code(),
                 error_message: message_of(found.error_code, found.message),

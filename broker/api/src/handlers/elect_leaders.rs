@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ottla_proto::controller as proto;
+use ottla_security::Principal;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use ottla_wire::messages::{ElectLeadersRequest, ElectLeadersResponse};
@@ -23,10 +24,15 @@ pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: ElectLea
     if let Err(code) = context.access(&call).cluster(permissions::ELECT_LEADERS) {
         return call.ready(&refused(&request, code, REFUSED));
     }
-    call.exclusive(async move { elect(&context, request).await })
+    let by = Arc::clone(&call.principal);
+    call.exclusive(async move { elect(&context, &by, request).await })
 }
 
-async fn elect(context: &BrokerContext, request: ElectLeadersRequest) -> ElectLeadersResponse {
+async fn elect(
+    context: &BrokerContext,
+    by: &Principal,
+    request: ElectLeadersRequest,
+) -> ElectLeadersResponse {
     if !matches!(request.election_type, PREFERRED | UNCLEAN) {
         let message = format!("unknown election type {}", request.election_type);
         return refused(&request, ErrorCode::InvalidRequest, &message);
@@ -51,7 +57,7 @@ async fn elect(context: &BrokerContext, request: ElectLeadersRequest) -> ElectLe
         return ElectLeadersResponse::default();
     }
     let command = proto::ElectLeaders { unclean: request.election_type == UNCLEAN, partitions };
-    match submit(context, command, patience(request.timeout_ms)).await {
+    match submit(context, by, command, patience(request.timeout_ms)).await {
         Ok(reply) => {
             ElectLeadersResponse { replica_election_results: answers(reply.partitions), ..Default::default() }
         }

@@ -1,9 +1,11 @@
 //! Shared code of the handlers that send a change to the controller.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_link::Question;
 use ottla_metadata::decide::{self, ITEMS_MAX};
+use ottla_security::Principal;
 use ottla_security::turns::{Asker, Turn, Turns};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
@@ -11,9 +13,9 @@ use tokio::time::Instant;
 
 use super::Call;
 use crate::context::BrokerContext;
-use crate::operations::OperationError;
 use crate::operations::controller::await_image;
 pub(super) use crate::operations::controller::code_of;
+use crate::operations::{OperationError, audit};
 
 /// A client that asks for longer than this is answered sooner all the same.
 const PATIENCE_MAX: Duration = Duration::from_secs(120);
@@ -30,6 +32,9 @@ const ITEM_BYTES_MIN: usize = 3;
 
 /// How long a change is tried whose request names no timeout: `request.timeout.ms` of Kafka's brokers.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// What the audit log calls the Kafka protocol.
+const PLANE: &str = "kafka";
 
 /// What a client is told whose changes of the metadata come too fast.
 pub(super) const QUOTA_EXCEEDED: &str = "The throttling quota has been exceeded.";
@@ -70,9 +75,20 @@ pub(super) fn message_of(error_code: i32, message: String) -> Option<Text> {
     (error_code != 0).then(|| Text::from(message))
 }
 
-/// Has the controller carry out a change and waits until this broker has seen it, so that the client's next request does;
-/// `Err`: it was refused as a whole.
+/// Has the controller carry out a client's change, writes the audit log, and waits until this broker has seen the change, so that the
+/// client's next request does. `Err`: it was refused as a whole.
 pub(super) async fn submit<R>(
+    context: &BrokerContext,
+    by: &Principal,
+    question: impl Into<Question<R>>,
+    patience: Duration,
+) -> Result<R, (ErrorCode, String)> {
+    let decided = context.controller.submit_and_observe(question, patience, audit::log(by, PLANE)).await;
+    Ok(await_image(&context.image, decided.map_err(OperationError::from)?, patience).await)
+}
+
+/// As [`submit`], for what the cluster needs for itself. That is no matter for the audit log.
+pub(super) async fn submit_for_cluster<R>(
     context: &BrokerContext,
     question: impl Into<Question<R>>,
     patience: Duration,
@@ -83,13 +99,18 @@ pub(super) async fn submit<R>(
 
 /// The client that wants a change.
 pub(super) struct Requester {
+    principal: Arc<Principal>,
     asker: Asker,
     request_bytes: usize,
 }
 
 impl From<&Call> for Requester {
     fn from(call: &Call) -> Self {
-        Self { asker: Asker::from(call), request_bytes: call.request_bytes }
+        Self {
+            principal: Arc::clone(&call.principal),
+            asker: Asker::from(call),
+            request_bytes: call.request_bytes,
+        }
     }
 }
 
@@ -119,7 +140,8 @@ pub(super) async fn submit_in_turn<R>(
         (ErrorCode::RequestTimedOut, "too many changes are waiting for the controller: try again".to_owned())
     })?;
     let left = patience.saturating_sub(started.elapsed()).max(PATIENCE_MIN);
-    let decided = context.controller.submit(question, left).await;
+    let log = audit::log(&requester.principal, PLANE);
+    let decided = context.controller.submit_and_observe(question, left, log).await;
     drop(turn);
     Ok(await_image(&context.image, decided.map_err(OperationError::from)?, patience).await)
 }
@@ -138,7 +160,11 @@ mod tests {
     #[tokio::test]
     async fn one_client_has_few_changes_at_the_controller_and_few_large_ones_that_wait() {
         let turns = Turns::for_changes();
-        let requester = |user: &str| Requester { asker: Asker::named(user), request_bytes: 300_000 };
+        let requester = |user: &str| Requester {
+            principal: Arc::new(Principal::user(user)),
+            asker: Asker::named(user),
+            request_bytes: 300_000,
+        };
         let (eve, bob) = (requester("User:eve"), requester("User:bob"));
         let turn = |requester| Box::pin(Requester::turn(requester, &turns, 0, PATIENCE_MAX));
         let at_controller: Vec<_> = (0..100).map_while(|_| turn(&eve).now_or_never().flatten()).collect();

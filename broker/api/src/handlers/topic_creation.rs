@@ -8,7 +8,7 @@ use ottla_proto::controller as proto;
 use ottla_wire::error_code::ErrorCode;
 
 use super::Call;
-use super::forward::{Requester, submit, submit_in_turn};
+use super::forward::{Requester, submit_for_cluster, submit_in_turn};
 use crate::context::BrokerContext;
 use crate::quotas::changes;
 
@@ -73,7 +73,7 @@ impl TopicCreation {
         }
         let reply = match &self.requester {
             Some(requester) => submit_in_turn(context, requester, self.command, patience).await,
-            None => submit(context, self.command, patience).await,
+            None => submit_for_cluster(context, self.command, patience).await,
         };
         Ok(reply?.topics)
     }

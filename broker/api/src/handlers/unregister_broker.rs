@@ -26,8 +26,9 @@ pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: Unregist
         });
     }
     let command = proto::UnregisterBroker { broker_id: request.broker_id };
+    let by = Arc::clone(&call.principal);
     call.exclusive(async move {
-        let outcome = submit(&context, command, PATIENCE).await;
+        let outcome = submit(&context, &by, command, PATIENCE).await;
         let mut response = UnregisterBrokerResponse::default();
         if let Err((code, message)) = outcome {
             response.error_code = code.code();

@@ -30,8 +30,9 @@ pub(super) fn handle(
     }
     // The active controller adds its own id.
     let command = proto::UnregisterController { node_id: request.controller_id, leader_id: -1 };
+    let by = Arc::clone(&call.principal);
     call.exclusive(async move {
-        if let Err((code, message)) = submit(&context, command, PATIENCE).await {
+        if let Err((code, message)) = submit(&context, &by, command, PATIENCE).await {
             response.error_code = code.code();
             response.error_message = Some(Text::from(message));
         }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use ottla_proto::controller as proto;
+use ottla_security::Principal;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::update_features_request::FeatureUpdate;
 use ottla_wire::messages::update_features_response::Result as Updated;
@@ -29,11 +30,13 @@ pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: UpdateFe
         refuse(&mut response, code, REFUSED.to_owned());
         return call.ready(&response);
     }
-    call.exclusive(async move { update(&context, version, request).await })
+    let by = Arc::clone(&call.principal);
+    call.exclusive(async move { update(&context, &by, version, request).await })
 }
 
 async fn update(
     context: &BrokerContext,
+    by: &Principal,
     version: i16,
     request: UpdateFeaturesRequest,
 ) -> UpdateFeaturesResponse {
@@ -42,7 +45,7 @@ async fn update(
         updates: request.feature_updates.iter().map(|update| to_command(version, update)).collect(),
         ..proto::UpdateFeatures::default()
     };
-    let outcome = submit(context, command, patience(request.timeout_ms)).await.and_then(|reply| {
+    let outcome = submit(context, by, command, patience(request.timeout_ms)).await.and_then(|reply| {
         let mut features = reply.features.into_iter();
         Ok(features.try_for_each(|feature| controller::outcome(feature.error_code, feature.message))?)
     });
