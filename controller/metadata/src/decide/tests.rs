@@ -7,6 +7,7 @@ use bytes::Bytes;
 use ottla_proto::controller as proto;
 use ottla_proto::controller::command::Command;
 use ottla_proto::controller::command_reply::Reply;
+use ottla_proto::metadata::metadata_record::Record;
 use ottla_proto::metadata::{ConfigRecord, MetadataRecord, ResourceType};
 use ottla_wire::error_code::ErrorCode;
 

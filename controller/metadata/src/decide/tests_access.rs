@@ -4,6 +4,7 @@ use ottla_proto::controller as proto;
 use ottla_proto::controller::command::Command;
 use ottla_proto::controller::command_reply::Reply;
 use ottla_proto::metadata as records;
+use ottla_proto::metadata::metadata_record::Record;
 use ottla_wire::error_code::ErrorCode;
 
 use super::testing::next;

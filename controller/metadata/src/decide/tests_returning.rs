@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_proto::controller as proto;
 use ottla_proto::controller::command::Command;
+use ottla_proto::metadata::metadata_record::Record;
 use ottla_proto::metadata::{LastStop, ResourceType};
 
 use super::tests::{
