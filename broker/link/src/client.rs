@@ -96,28 +96,34 @@ impl ControllerClient {
         question: impl Into<Question<R>>,
         patience: Duration,
     ) -> Result<Decided<R>, SubmitError> {
-        self.submit_and_observe(question, patience, |_, _| {}).await
+        self.submit_and_observe(question, patience, |_, _, _| {}).await
     }
 
-    /// As [`Self::submit`], and shows the command together with the controller's reply to `observe`. For the audit log.
+    /// As [`Self::submit`], and shows the command together with the controller's reply to `observe`, if there is one. The
+    /// third argument says that an attempt whose answer was lost may have taken effect. For the audit log.
     pub async fn submit_and_observe<R>(
         &self,
         question: impl Into<Question<R>>,
         patience: Duration,
-        observe: impl FnOnce(&proto::command::Command, &proto::CommandReply),
+        observe: impl FnOnce(&proto::command::Command, Option<&proto::CommandReply>, bool),
     ) -> Result<Decided<R>, SubmitError> {
         let (command, read) = question.into().split();
         check_size(&command).map_err(|refusal| SubmitError::Refused(refusal.code, refusal.message))?;
-        let reply = self.send(&command, patience).await?;
-        observe(&command, &reply);
-        read(reply)
+        let (reply, is_retried) = self.send(&command, patience).await;
+        observe(
+            &command,
+            reply.as_ref().ok(),
+            is_retried || matches!(reply, Err(LinkError::Unavailable(..))),
+        );
+        read(reply?)
     }
 
+    /// Also returns whether it took more than one attempt.
     async fn send(
         &self,
         command: &proto::command::Command,
         patience: Duration,
-    ) -> Result<proto::CommandReply, LinkError> {
+    ) -> (Result<proto::CommandReply, LinkError>, bool) {
         let command_id = bytes::Bytes::copy_from_slice(uuid::Uuid::new_v4().as_bytes());
         let attempts = AtomicU32::new(0);
         let mut reply = self
@@ -127,11 +133,12 @@ impl ControllerClient {
                     proto::Command { command_id: command_id.clone(), command: Some(command.clone()) };
                 async move { client.submit(command).await.map(tonic::Response::into_inner) }
             })
-            .await?;
-        if attempts.into_inner() > 1 {
-            forget_unchanged(&mut reply);
+            .await;
+        let is_retried = attempts.into_inner() > 1;
+        if is_retried && let Ok(reply) = &mut reply {
+            forget_unchanged(reply);
         }
-        Ok(reply)
+        (reply, is_retried)
     }
 
     /// Registers this broker; the reply's failure is the caller's to judge.

@@ -22,6 +22,7 @@ use super::login::Caller;
 use super::peers::CALLER;
 use super::{BODY_BYTES_MAX, Console};
 use crate::http::{BASIC_CHALLENGE, HttpCaller, sites};
+use crate::operations::TURN;
 
 /// Bytes of path and query.
 const ADDRESS_BYTES_MAX: usize = 4_096;
@@ -62,12 +63,15 @@ pub(super) async fn api(
             let mut request = Request::from_parts(head, Body::from(body));
             let asker = asker(&caller);
             let turn = tokio::time::timeout(TURN_MAX, console.turns.take(&asker)).await;
-            let Ok(Ok(_turn)) = turn else {
+            let Ok(Ok(turn)) = turn else {
                 return ApiError::busy("the console is busy: too many requests at the same time")
                     .into_response();
             };
             request.extensions_mut().insert(caller);
-            hold(&from.unread, &asker, CALLER.scope(asker.clone(), next.run(request)).await).await
+            let answering = async {
+                hold(&from.unread, &asker, CALLER.scope(asker.clone(), next.run(request)).await).await
+            };
+            TURN.scope(Arc::new(turn), answering).await
         }
         Err(error) => {
             let is_unknown = error.is_unauthenticated();

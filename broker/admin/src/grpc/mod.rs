@@ -160,8 +160,13 @@ impl Admin for AdminService {
         &self,
         request: Request<proto::AlterConfigsRequest>,
     ) -> Result<Response<proto::AlterConfigsReply>, Status> {
+        let is_forwarded = request.metadata().contains_key(configs::FORWARDED);
         let (by, asked) = identify(request)?;
-        configs::alter(&self.node, &by, asked).await?;
+        if is_forwarded {
+            configs::check_forwarded(&self.node, &by, asked).await?;
+        } else {
+            configs::alter(&self.node, &by, asked).await?;
+        }
         Ok(Response::new(proto::AlterConfigsReply {}))
     }
 

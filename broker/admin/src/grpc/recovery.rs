@@ -266,7 +266,7 @@ struct Recovery<'a> {
 
 impl Recovery<'_> {
     /// What comes back from the store does not count against the caller's quota.
-    async fn submit_unmetered<R>(
+    async fn submit_unmetered<R: Send + 'static>(
         &self,
         by: &Principal,
         question: impl Into<Question<R>>,

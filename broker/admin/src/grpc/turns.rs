@@ -21,6 +21,7 @@ use tokio_util::sync::PollSemaphore;
 use tonic::{Code, Status};
 
 use super::{items, status};
+use crate::operations::TURN;
 
 /// Calls that are carried out at the same time.
 const CALLS_MAX: usize = 32;
@@ -79,7 +80,7 @@ pub(super) async fn take(State(turns): State<Arc<Turns>>, request: Request, next
         Ok(message) => message.to_bytes(),
         Err(error) => return refusal(error).into_http(),
     };
-    let Ok(Ok(_turn)) = tokio::time::timeout(turns.patience, kind.take(&asker)).await else {
+    let Ok(Ok(turn)) = tokio::time::timeout(turns.patience, kind.take(&asker)).await else {
         return busy().into_http();
     };
     // Until here, the message counts as unfinished (`clients.rs`).
@@ -92,7 +93,8 @@ pub(super) async fn take(State(turns): State<Arc<Turns>>, request: Request, next
         }
         next.run(Request::from_parts(head, Body::from(message))).await
     });
-    Sharing { answering, cores: PollSemaphore::new(Arc::clone(&turns.cores)) }.await
+    TURN.scope(Arc::new(turn), Sharing { answering, cores: PollSemaphore::new(Arc::clone(&turns.cores)) })
+        .await
 }
 
 fn refusal(error: axum::BoxError) -> Status {

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_api::operations::controller::await_image;
-use ottla_api::operations::{OperationError, audit};
+use ottla_api::operations::audit::Author;
+use ottla_api::operations::controller::{await_image, submit};
 use ottla_api::quotas::{Quotas, changes};
 use ottla_link::{ControllerClient, ImageHandle, Question};
 use ottla_metadata::config::get_i32;
 use ottla_proto::controller;
 use ottla_security::Principal;
+use ottla_security::turns::Turn;
 use ottla_wire::error_code::ErrorCode;
 
 use super::error::{AdminError, Kind};
@@ -21,6 +22,16 @@ use super::rights::Rights;
 const READY_PATIENCE: Duration = Duration::from_secs(5);
 /// How long a change is tried.
 const PATIENCE: Duration = Duration::from_secs(15);
+
+tokio::task_local! {
+    /// The turn of the call that this task answers. A change keeps it until the controller has answered, even if the caller has left.
+    pub(crate) static TURN: Arc<Turn>;
+}
+
+/// `None`: the caller is a node, and nodes take no turns.
+pub(super) fn current_turn() -> Option<Arc<Turn>> {
+    TURN.try_with(Arc::clone).ok()
+}
 
 /// Waits for the first metadata of a node that has just started.
 pub(super) async fn await_metadata(node_id: i32, image: &ImageHandle) -> Result<(), AdminError> {
@@ -61,7 +72,7 @@ impl Changes {
     }
 
     /// Has a command carried out and waits until this node sees it. What it changed gets a line in the audit log.
-    pub(crate) async fn submit<R>(
+    pub(crate) async fn submit<R: Send + 'static>(
         &self,
         by: &Principal,
         question: impl Into<Question<R>>,
@@ -73,15 +84,14 @@ impl Changes {
     }
 
     /// The same, whatever quota the caller has.
-    pub(crate) async fn submit_unmetered<R>(
+    pub(crate) async fn submit_unmetered<R: Send + 'static>(
         &self,
         by: &Principal,
         question: impl Into<Question<R>>,
     ) -> Result<R, AdminError> {
         let question = question.into();
         self.check_change(by).await?;
-        let decided = self.controller.submit_and_observe(question, PATIENCE, audit::log(by, "admin")).await;
-        let decided = decided.map_err(OperationError::from)?;
+        let decided = submit(&self.controller, Author::admin(by), current_turn(), question, PATIENCE).await?;
         Ok(await_image(&self.image, decided, PATIENCE).await)
     }
 

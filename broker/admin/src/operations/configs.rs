@@ -6,6 +6,7 @@ use std::time::Duration;
 use ottla_api::authorization::Operation;
 use ottla_api::operations::controller::outcome;
 use ottla_api::operations::permissions;
+use ottla_link::log_limit::{LogLimit, cut};
 use ottla_metadata::config::{self, DescribedConfig};
 use ottla_metadata::image::BrokerId;
 use ottla_proto::admin as proto;
@@ -14,12 +15,15 @@ use ottla_proto::admin::admin_client::AdminClient;
 use ottla_proto::controller;
 use ottla_proto::metadata::ResourceType;
 use ottla_wire::error_code::ErrorCode;
+use tonic::metadata::MetadataValue;
 
 use super::cluster::grpc_endpoints;
 use super::{AdminError, Kind, Node, Requester, permit};
 
 /// How long another broker has to check a change of its properties.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
+/// The header that marks such a check.
+pub(crate) const FORWARDED: &str = "ottla-forwarded";
 
 /// The properties of a resource; only those in `keys`, unless that is empty.
 pub(crate) async fn describe(
@@ -100,7 +104,23 @@ pub(crate) async fn alter(
     let (access, scope) = (node.rights.access(by)?, request.scope());
     permit(permissions::alter_configs(&access, type_number(scope), &request.name, values))?;
     let resource_name = resource_name(scope, &request.name)?;
-    check_at_other_broker(node, by, &request).await?;
+    check_at_other_broker(node, &request).await?;
+    let validate_only = request.validate_only;
+    let alteration = alteration(resource_name, request);
+    if let Some(own) = node.own_configs.get()
+        && let Err(message) = own.check(alteration.clone(), false).await
+    {
+        return Err(AdminError::invalid(&message, "nothing was changed"));
+    }
+    let command = controller::AlterConfigs { validate_only, replace_all: false, resources: vec![alteration] };
+    let reply = node.changes.submit(&by.principal, command).await?;
+    let altered = reply.resources.into_iter().try_for_each(|one| outcome(one.error_code, one.message));
+    altered
+        .map_err(|error| AdminError::from(error).with_hint("'ottla config reference' lists all properties"))
+}
+
+fn alteration(resource_name: String, request: proto::AlterConfigsRequest) -> controller::ConfigAlteration {
+    let resource_type = resource_type(request.scope()).into();
     let set = request.set.into_iter().map(|(name, value)| controller::ConfigChange {
         name,
         operation: controller::ConfigOperation::Set.into(),
@@ -111,52 +131,69 @@ pub(crate) async fn alter(
         operation: controller::ConfigOperation::Delete.into(),
         value: None,
     });
-    let alteration = controller::ConfigAlteration {
-        resource_type: resource_type(scope).into(),
-        resource_name,
-        changes: set.chain(unset).collect(),
-    };
-    if let Some(own) = node.own_configs.get()
-        && let Err(message) = own.check(alteration.clone(), false).await
-    {
-        return Err(AdminError::invalid(&message, "nothing was changed"));
-    }
-    let command = controller::AlterConfigs {
-        validate_only: request.validate_only,
-        replace_all: false,
-        resources: vec![alteration],
-    };
-    let reply = node.changes.submit(&by.principal, command).await?;
-    let altered = reply.resources.into_iter().try_for_each(|one| outcome(one.error_code, one.message));
-    altered
-        .map_err(|error| AdminError::from(error).with_hint("'ottla config reference' lists all properties"))
+    controller::ConfigAlteration { resource_type, resource_name, changes: set.chain(unset).collect() }
 }
 
 /// Only a broker itself can check its key stores and log directories, so it gets the change as a dry run first. If it does not answer,
 /// the change goes on: it may be the one that lets the broker start again.
-async fn check_at_other_broker(
-    node: &Node,
-    by: &Requester,
-    request: &proto::AlterConfigsRequest,
-) -> Result<(), AdminError> {
-    // Such a dry run is not passed on again: after a change of addresses, it could go round in circles.
-    if request.scope() != ConfigScope::Broker || (by.is_node && request.validate_only) {
-        return Ok(());
-    }
-    let other = BrokerId::named(&request.name).filter(|id| id.0 != node.id);
-    let endpoint = other.and_then(|id| grpc_endpoints(&node.image.current()).remove(&id.0));
-    let Some(channel) = endpoint.and_then(|endpoint| node.controller.channel(&endpoint).ok()) else {
-        return Ok(());
-    };
-    let mut client = AdminClient::new(channel);
-    let dry_run = client.alter_configs(proto::AlterConfigsRequest { validate_only: true, ..request.clone() });
-    let Ok(Err(refusal)) = tokio::time::timeout(CHECK_TIMEOUT, dry_run).await else { return Ok(()) };
-    // The broker's own check refuses with this code. What the controller refuses, it will refuse again.
+async fn check_at_other_broker(node: &Node, request: &proto::AlterConfigsRequest) -> Result<(), AdminError> {
+    static SKIPPED: LogLimit = LogLimit::of_events();
+    let named = BrokerId::named(&request.name).filter(|_| request.scope() == ConfigScope::Broker);
+    let Some(BrokerId(broker)) = named.filter(|id| id.0 != node.id) else { return Ok(()) };
+    let Err(refusal) = forward_dry_run(node, broker, request).await else { return Ok(()) };
+    // The broker's own check refuses with this code.
     let code = refusal.metadata().get("ottla-error-code").and_then(|code| code.to_str().ok());
     if code == Some(ErrorCode::InvalidRequest.name()) {
         return Err(AdminError::invalid(refusal.message(), "nothing was changed"));
     }
+    if let Some(left_out) = SKIPPED.line(&broker) {
+        let reason = cut(refusal.message());
+        tracing::warn!(
+            broker,
+            reason = &*reason,
+            left_out,
+            "cannot ask a broker to check its new settings; skipping the check"
+        );
+    }
     Ok(())
+}
+
+async fn forward_dry_run(
+    node: &Node,
+    broker: i32,
+    request: &proto::AlterConfigsRequest,
+) -> Result<(), tonic::Status> {
+    let endpoint = grpc_endpoints(&node.image.current()).remove(&broker);
+    let channel = endpoint.and_then(|endpoint| node.controller.channel(&endpoint).ok());
+    let mut client =
+        AdminClient::new(channel.ok_or_else(|| tonic::Status::unavailable("its address is not known"))?);
+    let mut dry_run =
+        tonic::Request::new(proto::AlterConfigsRequest { validate_only: true, ..request.clone() });
+    dry_run.metadata_mut().insert(FORWARDED, MetadataValue::from_static("1"));
+    let answer = tokio::time::timeout(CHECK_TIMEOUT, client.alter_configs(dry_run)).await;
+    answer.map_err(|_| tonic::Status::deadline_exceeded("it did not answer in time"))?.map(drop)
+}
+
+/// Answers the dry run that another node has forwarded. It is never passed on: after a change of addresses, it could go round in circles.
+pub(crate) async fn check_forwarded(
+    node: &Node,
+    by: &Requester,
+    request: proto::AlterConfigsRequest,
+) -> Result<(), AdminError> {
+    // The caller is that node, not its client. Its user may have no other right than ClusterAction.
+    let access = node.rights.access(by)?;
+    if !access.has_cluster(Operation::ClusterAction) {
+        permit(access.cluster(Operation::AlterConfigs))?;
+    }
+    let is_own =
+        request.scope() == ConfigScope::Broker && BrokerId::named(&request.name) == Some(BrokerId(node.id));
+    let Some(own) = node.own_configs.get().filter(|_| is_own && request.validate_only) else {
+        let message =
+            format!("node {} only checks dry runs for its own broker, and only once that runs", node.id);
+        return Err(AdminError::new(Kind::Unavailable, ErrorCode::BrokerNotAvailable, &message, ""));
+    };
+    let checked = own.check(alteration(request.name.clone(), request), false).await;
+    checked.map_err(|message| AdminError::invalid(&message, "nothing was changed"))
 }
 
 fn resource_type(scope: ConfigScope) -> ResourceType {

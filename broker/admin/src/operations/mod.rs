@@ -27,6 +27,7 @@ pub(crate) mod topics;
 pub(crate) mod users;
 
 pub(crate) use self::changes::Changes;
+pub(crate) use self::changes::TURN;
 pub(crate) use self::error::{AdminError, Kind, NO_RIGHT_HINT, permit};
 pub(crate) use self::node::Node;
 pub(crate) use self::rights::Requester;

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ottla_api::authorization::Operation;
+use ottla_api::operations::audit::Author;
 use ottla_api::operations::controller::change_quorum;
 use ottla_api::operations::{OperationError, permissions};
 use ottla_proto::admin as proto;
@@ -10,6 +11,7 @@ use ottla_proto::admin::change_quorum_request::Change;
 use ottla_proto::controller::{self, QuorumMember};
 use ottla_wire::id::ShownId;
 
+use super::changes::current_turn;
 use super::error::given;
 use super::{AdminError, Node, Requester};
 
@@ -69,7 +71,9 @@ pub(crate) async fn change(
     };
     let asked = u64::try_from(request.timeout_ms).ok().filter(|ms| *ms > 0);
     let patience = asked.map_or(PATIENCE, Duration::from_millis).min(PATIENCE_MAX);
-    let reply = change_quorum(&node.controller, &node.image, change, patience).await?;
+    let author = Author::admin(&by.principal);
+    let reply =
+        change_quorum(&node.controller, &node.image, author, current_turn(), change, patience).await?;
     Ok(proto::ChangeQuorumReply { leader_id: reply.leader_id, voters: reply.voters })
 }
 

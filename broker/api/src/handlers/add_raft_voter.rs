@@ -10,10 +10,11 @@ use ottla_wire::messages::add_raft_voter_request::Listener;
 use ottla_wire::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 use ottla_wire::text::Text;
 
-use super::forward::patience;
+use super::forward::{cluster_turn, patience};
 use super::{Answer, Call};
 use crate::authorization::REFUSED;
 use crate::context::BrokerContext;
+use crate::operations::audit::Author;
 use crate::operations::{controller, permissions};
 
 pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: AddRaftVoterRequest) -> Answer {
@@ -25,9 +26,10 @@ pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: AddRaftV
             ..Default::default()
         });
     }
+    let author = Author::kafka(&call.principal);
     call.exclusive(async move {
         let mut response = AddRaftVoterResponse::default();
-        if let Err((code, message)) = add(&context, request).await {
+        if let Err((code, message)) = add(&context, author, request).await {
             response.error_code = code.code();
             response.error_message = Some(Text::from(message));
         }
@@ -35,7 +37,11 @@ pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: AddRaftV
     })
 }
 
-async fn add(context: &BrokerContext, request: AddRaftVoterRequest) -> Result<(), (ErrorCode, String)> {
+async fn add(
+    context: &BrokerContext,
+    author: Author,
+    request: AddRaftVoterRequest,
+) -> Result<(), (ErrorCode, String)> {
     check_cluster(context, request.cluster_id.as_deref())?;
     if request.voter_id < 0 {
         return Err((ErrorCode::InvalidRequest, format!("{} is not a valid node id", request.voter_id)));
@@ -50,7 +56,7 @@ async fn add(context: &BrokerContext, request: AddRaftVoterRequest) -> Result<()
         incarnation: bytes::Bytes::copy_from_slice(request.voter_directory_id.as_bytes()),
         endpoint,
     });
-    change_quorum(context, change, request.timeout_ms).await
+    change_quorum(context, author, change, request.timeout_ms).await
 }
 
 /// Where the new voter is: at the listener that has the name of this node's controllers' listener, or else the first.
@@ -88,9 +94,12 @@ pub(super) fn check_cluster(
 /// Has the controller that leads change the quorum.
 pub(super) async fn change_quorum(
     context: &BrokerContext,
+    author: Author,
     change: proto::change_quorum_request::Change,
     timeout_ms: i32,
 ) -> Result<(), (ErrorCode, String)> {
-    controller::change_quorum(&context.controller, &context.image, change, patience(timeout_ms)).await?;
+    let patience = patience(timeout_ms);
+    let turn = cluster_turn(patience).await?;
+    controller::change_quorum(&context.controller, &context.image, author, turn, change, patience).await?;
     Ok(())
 }

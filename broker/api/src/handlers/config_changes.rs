@@ -198,7 +198,7 @@ async fn alter(
     admitted.retain(|at| {
         let is_logger = alterations[*at].resource_type == BROKER_LOGGER;
         if is_logger {
-            outcomes[*at] = alter_loggers(context, &alterations[*at], mode);
+            outcomes[*at] = alter_loggers(context, requester, &alterations[*at], mode);
         }
         !is_logger
     });
@@ -229,7 +229,12 @@ async fn alter(
     outcomes
 }
 
-fn alter_loggers(context: &BrokerContext, alteration: &Alteration, mode: Mode) -> Outcome {
+fn alter_loggers(
+    context: &BrokerContext,
+    requester: &Requester,
+    alteration: &Alteration,
+    mode: Mode,
+) -> Outcome {
     let invalid = |message: String| (ErrorCode::InvalidRequest, message);
     own_loggers(context, &alteration.resource_name)?;
     if mode.replace_all {
@@ -251,13 +256,13 @@ fn alter_loggers(context: &BrokerContext, alteration: &Alteration, mode: Mode) -
         check.map_err(|error| (ErrorCode::InvalidConfig, error.to_string()))?;
         levels.push((&*change.name, level));
     }
-    if mode.validate_only {
+    if mode.validate_only || levels.is_empty() {
         return Ok(());
     }
     let Some(loggers) = loggers::current() else {
         return Err(invalid("this process cannot change its log levels".into()));
     };
-    let changed = loggers.change(&levels);
+    let changed = requester.author().log_levels(&levels, || loggers.change(&levels));
     changed.map_err(|error| (ErrorCode::InvalidConfig, error.to_string()))
 }
 

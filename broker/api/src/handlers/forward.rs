@@ -9,13 +9,15 @@ use ottla_security::Principal;
 use ottla_security::turns::{Asker, Turn, Turns};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
 use super::Call;
 use crate::context::BrokerContext;
-use crate::operations::controller::await_image;
+use crate::operations::OperationError;
+use crate::operations::audit::Author;
 pub(super) use crate::operations::controller::code_of;
-use crate::operations::{OperationError, audit};
+use crate::operations::controller::{self, await_image};
 
 /// A client that asks for longer than this is answered sooner all the same.
 const PATIENCE_MAX: Duration = Duration::from_secs(120);
@@ -33,8 +35,8 @@ const ITEM_BYTES_MIN: usize = 3;
 /// How long a change is tried whose request names no timeout: `request.timeout.ms` of Kafka's brokers.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What the audit log calls the Kafka protocol.
-const PLANE: &str = "kafka";
+/// Changes that need a right on the cluster, and that this process has at the controller at the same time.
+const CLUSTER_CHANGES_MAX: usize = 64;
 
 /// What a client is told whose changes of the metadata come too fast.
 pub(super) const QUOTA_EXCEEDED: &str = "The throttling quota has been exceeded.";
@@ -77,14 +79,29 @@ pub(super) fn message_of(error_code: i32, message: String) -> Option<Text> {
 
 /// Has the controller carry out a client's change, writes the audit log, and waits until this broker has seen the change, so that the
 /// client's next request does. `Err`: it was refused as a whole.
-pub(super) async fn submit<R>(
+pub(super) async fn submit<R: Send + 'static>(
     context: &BrokerContext,
     by: &Principal,
     question: impl Into<Question<R>>,
     patience: Duration,
 ) -> Result<R, (ErrorCode, String)> {
-    let decided = context.controller.submit_and_observe(question, patience, audit::log(by, PLANE)).await;
-    Ok(await_image(&context.image, decided.map_err(OperationError::from)?, patience).await)
+    let (question, turn) = (question.into(), cluster_turn(patience).await?);
+    let decided =
+        controller::submit(&context.controller, Author::kafka(by), turn, question, patience).await?;
+    Ok(await_image(&context.image, decided, patience).await)
+}
+
+/// Waits for the turn of a change that needs a right on the cluster. These do not wait behind the changes of other clients.
+pub(super) async fn cluster_turn(
+    patience: Duration,
+) -> Result<SemaphorePermit<'static>, (ErrorCode, String)> {
+    static TURNS: Semaphore = Semaphore::const_new(CLUSTER_CHANGES_MAX);
+    let turn = tokio::time::timeout(patience.max(TURN_PATIENCE_MIN), TURNS.acquire()).await;
+    turn.ok().and_then(Result::ok).ok_or_else(no_turn)
+}
+
+fn no_turn() -> (ErrorCode, String) {
+    (ErrorCode::RequestTimedOut, "too many changes are waiting for the controller: try again".to_owned())
 }
 
 /// As [`submit`], for what the cluster needs for itself. That is no matter for the audit log.
@@ -115,6 +132,11 @@ impl From<&Call> for Requester {
 }
 
 impl Requester {
+    /// The client in the audit log.
+    pub(super) fn author(&self) -> Author {
+        Author::kafka(&self.principal)
+    }
+
     /// `None`: too much of this client waits already, or the turn did not come in time.
     async fn turn(&self, turns: &Turns, command_bytes: usize, patience: Duration) -> Option<Turn> {
         let bytes = self.request_bytes.max(command_bytes);
@@ -125,7 +147,7 @@ impl Requester {
 }
 
 /// As [`submit`], for changes that need no right on the cluster. Clients take turns, so that none can fill the controller's queue.
-pub(super) async fn submit_in_turn<R>(
+pub(super) async fn submit_in_turn<R: Send + 'static>(
     context: &BrokerContext,
     requester: &Requester,
     question: impl Into<Question<R>>,
@@ -136,14 +158,10 @@ pub(super) async fn submit_in_turn<R>(
     // What will be refused anyway must not wait.
     decide::check_size(question.command()).map_err(|refusal| (refusal.code, refusal.message))?;
     let turn = requester.turn(&context.changes, command_bytes, patience.max(TURN_PATIENCE_MIN)).await;
-    let turn = turn.ok_or_else(|| {
-        (ErrorCode::RequestTimedOut, "too many changes are waiting for the controller: try again".to_owned())
-    })?;
+    let turn = turn.ok_or_else(no_turn)?;
     let left = patience.saturating_sub(started.elapsed()).max(PATIENCE_MIN);
-    let log = audit::log(&requester.principal, PLANE);
-    let decided = context.controller.submit_and_observe(question, left, log).await;
-    drop(turn);
-    Ok(await_image(&context.image, decided.map_err(OperationError::from)?, patience).await)
+    let decided = controller::submit(&context.controller, requester.author(), turn, question, left).await?;
+    Ok(await_image(&context.image, decided, patience).await)
 }
 
 /// Kafka's number of a controller's error, which is always one of Kafka's.

@@ -11,6 +11,7 @@ use super::add_raft_voter::{change_quorum, check_cluster};
 use super::{Answer, Call};
 use crate::authorization::REFUSED;
 use crate::context::BrokerContext;
+use crate::operations::audit::Author;
 use crate::operations::permissions;
 
 /// The request names no timeout; this is the broker's `request.timeout.ms`.
@@ -25,9 +26,10 @@ pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: RemoveRa
             ..Default::default()
         });
     }
+    let author = Author::kafka(&call.principal);
     call.exclusive(async move {
         let mut response = RemoveRaftVoterResponse::default();
-        if let Err((code, message)) = remove(&context, request).await {
+        if let Err((code, message)) = remove(&context, author, request).await {
             response.error_code = code.code();
             response.error_message = Some(Text::from(message));
         }
@@ -35,7 +37,11 @@ pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: RemoveRa
     })
 }
 
-async fn remove(context: &BrokerContext, request: RemoveRaftVoterRequest) -> Result<(), (ErrorCode, String)> {
+async fn remove(
+    context: &BrokerContext,
+    author: Author,
+    request: RemoveRaftVoterRequest,
+) -> Result<(), (ErrorCode, String)> {
     check_cluster(context, request.cluster_id.as_deref())?;
     if request.voter_id < 0 || request.voter_directory_id.is_nil() {
         let text = "the voter's node id and directory id are required: 'ottla quorum status' shows both";
@@ -45,5 +51,5 @@ async fn remove(context: &BrokerContext, request: RemoveRaftVoterRequest) -> Res
         node_id: request.voter_id,
         incarnation: bytes::Bytes::copy_from_slice(request.voter_directory_id.as_bytes()),
     });
-    change_quorum(context, change, TIMEOUT_MS).await
+    change_quorum(context, author, change, TIMEOUT_MS).await
 }

@@ -1,12 +1,14 @@
-//! What every port does with the controller's replies, and changes of the quorum.
+//! How every port sends commands and changes of the quorum to the controller, and what it does with the replies.
 
 use std::time::Duration;
 
-use ottla_link::{ControllerClient, Decided, ImageHandle};
+use ottla_link::{ControllerClient, Decided, ImageHandle, Question};
 use ottla_proto::controller as proto;
 use ottla_wire::error_code::ErrorCode;
+use tracing::Instrument;
 
 use super::OperationError;
+use super::audit::Author;
 
 /// Kafka's error code of a controller's answer.
 pub fn code_of(code: i32) -> ErrorCode {
@@ -33,21 +35,88 @@ pub fn upgrade_type(may_downgrade: bool) -> i32 {
     if may_downgrade { SAFE_DOWNGRADE } else { UPGRADE }
 }
 
-/// Has the active controller change the quorum.
+/// Has the active controller carry out a client's command, and writes the audit log. Both go on if the client leaves, and keep its `turn`.
+pub async fn submit<R: Send + 'static>(
+    controller: &ControllerClient,
+    author: Author,
+    turn: impl Send + 'static,
+    question: Question<R>,
+    patience: Duration,
+) -> Result<Decided<R>, OperationError> {
+    let controller = controller.clone();
+    outlive_caller(turn, async move {
+        let decided = controller.submit_and_observe(question, patience, |command, reply, is_answer_lost| {
+            author.log_command(command, reply, is_answer_lost);
+        });
+        Ok(decided.await?)
+    })
+    .await
+}
+
+/// As [`submit`], for a change of the quorum.
 pub async fn change_quorum(
     controller: &ControllerClient,
     image: &ImageHandle,
+    author: Author,
+    turn: impl Send + 'static,
     change: proto::change_quorum_request::Change,
     patience: Duration,
 ) -> Result<proto::ChangeQuorumReply, OperationError> {
     let request = proto::ChangeQuorumRequest {
         cluster_id: image.current().cluster_id().to_owned(),
         timeout_ms: i64::try_from(patience.as_millis()).unwrap_or(i64::MAX),
-        change: Some(change),
+        change: Some(change.clone()),
     };
-    let mut reply = controller.change_quorum(request, patience).await?;
-    if let Some(failure) = reply.failure.take() {
-        outcome(failure.error_code, failure.message)?;
+    let controller = controller.clone();
+    outlive_caller(turn, async move {
+        let reply = controller.change_quorum(request, patience).await.map_err(OperationError::from);
+        let changed = reply.and_then(|mut reply| match reply.failure.take() {
+            Some(failure) => outcome(failure.error_code, failure.message).map(|()| reply),
+            None => Ok(reply),
+        });
+        match &changed {
+            Ok(_) => author.log_quorum(&change, true),
+            Err(error) if error.code() == ErrorCode::RequestTimedOut => author.log_quorum(&change, false),
+            Err(_) => {}
+        }
+        changed
+    })
+    .await
+}
+
+/// The controller commits a change even if the client hangs up, so that must not stop the audit log. The task keeps the client's turn:
+/// otherwise a client could pile up such tasks.
+async fn outlive_caller<T: Send + 'static>(
+    turn: impl Send + 'static,
+    change: impl Future<Output = Result<T, OperationError>> + Send + 'static,
+) -> Result<T, OperationError> {
+    let task = async move {
+        let changed = change.await;
+        drop(turn);
+        changed
+    };
+    tokio::spawn(task.in_current_span()).await.unwrap_or_else(|_| {
+        let message = "the node stopped waiting for the controller".to_owned();
+        Err(OperationError::Refused(ErrorCode::RequestTimedOut, message))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+    use tokio::sync::{Semaphore, oneshot};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_change_goes_on_without_its_caller_and_keeps_the_turn() {
+        static TURNS: Semaphore = Semaphore::const_new(1);
+        let (answer, answered) = oneshot::channel();
+        let change = async move { Ok(answered.await.is_ok()) };
+        assert!(outlive_caller(TURNS.try_acquire().unwrap(), change).now_or_never().is_none());
+        tokio::task::yield_now().await;
+        assert_eq!(TURNS.available_permits(), 0);
+        answer.send(()).unwrap();
+        drop(TURNS.acquire().await.unwrap());
     }
-    Ok(reply)
 }

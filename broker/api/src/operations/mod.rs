@@ -5,7 +5,7 @@
 //! |---|---|
 //! | [`permissions`] | which right an operation needs |
 //! | [`tokens`] | who gets delegation tokens, who sees them, and the commands for them |
-//! | [`controller`] | reads the controller's replies, waits for a change, changes the quorum |
+//! | [`controller`] | sends commands, reads the controller's replies, waits for a change, changes the quorum |
 //! | [`audit`] | which changes get a line in the audit log, and what it says |
 //! | [`acl_words`] | the words for the parts of an ACL |
 //! | `error` | why an operation failed; each port says it in its own words |
