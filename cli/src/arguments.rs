@@ -1,16 +1,12 @@
-//! The command line: the tree of commands and their options.
+//! The command line: the top of the tree of commands.
 
 use std::path::PathBuf;
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
+use ottla_commands::Global;
 
-use crate::command::{
-    acl, adopt, apply, broker, cluster, completion, config, consume, debug, dev, doctor, feature, group, log,
-    man, metadata, partition, perf, produce, producer, quorum, quota, schema, server, tier, token, topic,
-    transaction, user, verify,
-};
-use crate::global::Global;
+use crate::command::{adopt, dev, server};
 
 /// Run and manage an event-streaming cluster that speaks the Kafka protocol.
 #[derive(Debug, Parser)]
@@ -43,80 +39,8 @@ pub(crate) enum Command {
     /// Prepare or undo the take-over of Apache Kafka's disks
     #[command(subcommand)]
     Adopt(adopt::Adopt),
-    /// Create, inspect, change and delete topics
-    #[command(subcommand)]
-    Topic(topic::Topic),
-    /// Write records to a topic, one per line
-    Produce(produce::Produce),
-    /// Read records from topics
-    Consume(consume::Consume),
-    /// Register, inspect and delete schemas
-    #[command(subcommand)]
-    Schema(schema::Schema),
-    /// Inspect, reset and delete consumer groups
-    #[command(subcommand)]
-    Group(group::Group),
-    /// Inspect transactions and abort hanging ones
-    #[command(subcommand)]
-    Transaction(transaction::Transaction),
-    /// List the producers that have written to a partition
-    #[command(subcommand)]
-    Producer(producer::Producer),
-    /// Check the state of the whole cluster
-    #[command(subcommand)]
-    Cluster(cluster::Cluster),
-    /// Inspect the controller quorum, and add or remove controllers
-    #[command(subcommand)]
-    Quorum(quorum::Quorum),
-    /// Inspect brokers and take them out of service
-    #[command(subcommand)]
-    Broker(broker::Broker),
-    /// Inspect and move partitions, and elect leaders
-    #[command(subcommand)]
-    Partition(partition::Partition),
-    /// Inspect and check tiered storage
-    #[command(subcommand)]
-    Tier(tier::Tier),
-    /// Inspect, upgrade and downgrade cluster features
-    #[command(subcommand)]
-    Feature(feature::Feature),
-    /// Read and change settings, and check property files
-    #[command(subcommand)]
-    Config(config::Config),
-    /// Check that a cluster does not lose, duplicate or reorder records
-    Verify(Box<verify::Verify>),
-    /// Measure throughput and latency
-    #[command(subcommand)]
-    Perf(perf::Perf),
-    /// Apply topics, schemas, settings, users, quotas and ACLs from files
-    Apply(apply::Apply),
-    /// Manage access control lists (ACLs)
-    #[command(subcommand)]
-    Acl(acl::Acl),
-    /// Manage users and their SCRAM passwords
-    #[command(subcommand)]
-    User(user::User),
-    /// Limit client bandwidth and request rates
-    #[command(subcommand)]
-    Quota(quota::Quota),
-    /// Manage delegation tokens: temporary credentials with the same permissions as you
-    #[command(subcommand)]
-    Token(token::Token),
-    /// Inspect log files on disk
-    #[command(subcommand)]
-    Log(log::Log),
-    /// Inspect the metadata of a stopped controller
-    #[command(subcommand)]
-    Metadata(metadata::Metadata),
-    /// Collect diagnostics for a support request
-    #[command(subcommand)]
-    Debug(debug::DebugCommand),
-    /// Check this machine and explain how to fix any problems
-    Doctor(doctor::Doctor),
-    /// Print a completion script for your shell
-    Completion(completion::Completion),
-    /// Print the manual page
-    Man(man::Man),
+    #[command(flatten)]
+    Other(ottla_commands::Command),
 }
 
 /// Id of the flag that names the file of connection profiles.
@@ -173,8 +97,10 @@ fn profiles(matches: &ArgMatches) -> Option<PathBuf> {
 mod documents;
 #[cfg(test)]
 mod tests {
+    use ottla_commands::node_config::NodeConfig;
+    use ottla_commands::output::Format;
+
     use super::*;
-    use crate::output::Format;
 
     fn words(line: &str) -> Result<Arguments, clap::Error> {
         read(std::iter::once("ottla").chain(line.split(' ').filter(|word| !word.is_empty())))
@@ -229,8 +155,6 @@ mod tests {
     fn config_means_profiles_but_where_the_command_has_its_own() {
         let arguments = words("--config p.toml topic create a --config x=y --set z=1").unwrap();
         assert_eq!(arguments.global.profiles, Some("p.toml".into()));
-        let Command::Topic(topic::Topic::Create(create)) = arguments.command else { panic!("not a create") };
-        assert_eq!(create.set, [("x".into(), "y".into()), ("z".into(), "1".into())]);
         assert_eq!(words("topic list --config q.toml").unwrap().global.profiles, Some("q.toml".into()));
         assert_eq!(words("topic list").unwrap().global.profiles, None);
     }
@@ -254,10 +178,17 @@ mod tests {
     }
 
     #[test]
-    fn negative_positions_are_values_of_from() {
-        let Command::Consume(consume) = words("consume a --from -5").unwrap().command else {
-            panic!("not a consume")
-        };
-        assert_eq!(consume.from, Some(consume::From::Last(5)));
+    fn variables_of_the_command_line_are_no_properties() {
+        fn names(command: &clap::Command, all: &mut Vec<String>) {
+            all.extend(command.get_arguments().filter_map(|one| Some(one.get_env()?.to_str()?.to_owned())));
+            command.get_subcommands().for_each(|inner| names(inner, all));
+        }
+        let mut all = vec!["OTTLA_SASL_PASSWORD".to_owned()];
+        names(&Arguments::command(), &mut all);
+        let (_, without) = NodeConfig::load("", [], &[]);
+        for variable in all {
+            let (_, findings) = NodeConfig::load("", [(variable.clone(), "127.0.0.1:1".to_owned())], &[]);
+            assert_eq!(findings, without, "{variable}");
+        }
     }
 }

@@ -1,35 +1,24 @@
 //! The `ottla` binary: servers, admin commands and clients in one program. See `ottla --help`.
+//!
+//! This crate is compiled again after every change in the broker, so it only contains what runs nodes. The rest is in `ottla-commands`.
 
-mod access;
-mod admin;
 mod allocator;
 mod arguments;
-mod bootstrap;
-mod calendar;
 mod command;
-mod confirm;
-mod doctor;
-mod failure;
-mod global;
-mod http_client;
-mod node_config;
-mod output;
-mod parse;
-mod profile;
-mod registry;
-mod scram;
-mod secret_files;
 mod server;
-mod wrong_port;
 
 use std::process::ExitCode;
+
+use ottla_commands::failure;
+
+use crate::arguments::{Arguments, Command};
 
 #[global_allocator]
 static ALLOCATOR: allocator::BySize = allocator::BySize;
 
 fn main() -> ExitCode {
     match arguments::read(std::env::args_os()) {
-        Ok(arguments) => match command::run(arguments) {
+        Ok(arguments) => match run(arguments) {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => failure::report(&error),
         },
@@ -40,5 +29,16 @@ fn main() -> ExitCode {
             drop(error.print());
             ExitCode::from(code)
         }
+    }
+}
+
+/// Does what was typed.
+fn run(Arguments { global, command }: Arguments) -> anyhow::Result<()> {
+    let output = global.output_without_markdown();
+    match command {
+        Command::Dev(dev) => dev.run(output?),
+        Command::Server(server) => output.and_then(|_| server.run()),
+        Command::Adopt(adopt) => adopt.run(output?),
+        Command::Other(other) => other.run(&global, arguments::tree),
     }
 }

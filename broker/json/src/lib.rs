@@ -72,7 +72,8 @@ mod tests {
     #[test]
     fn no_other_code_parses_json_directly() {
         let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap();
-        let (mut paths, mut files) = (vec![root.join("broker"), root.join("cli/src")], 0);
+        let (mut paths, mut files) =
+            (vec![root.join("broker"), root.join("cli/src"), root.join("cli/commands/src")], 0);
         while let Some(path) = paths.pop() {
             if path.ends_with("broker/json") || path.file_name().unwrap().to_string_lossy().contains("tests")
             {

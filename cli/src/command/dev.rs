@@ -6,17 +6,18 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context;
-use ottla_admin::http::ClientApi;
+use ottla_commands::failure::{Failure, Failures};
+use ottla_commands::node_config::ClientApi;
+use ottla_commands::node_config::{self, LogFormat, NodeConfig};
+use ottla_commands::output::{Format, Output, print};
+use ottla_commands::parse::name_value;
+use ottla_commands::signals::Stop;
 use ottla_link::{ControlRuntime, control_runtime};
 use serde_json::json;
 
-use crate::failure::{Failure, Failures};
-use crate::node_config::{self, LogFormat, NodeConfig};
-use crate::output::{Format, Output, print};
-use crate::parse::name_value;
+use crate::server::logging;
 use crate::server::node::Node;
 use crate::server::ports::Ports;
-use crate::server::{logging, signals::Stop};
 
 /// Ports of the next node are so much higher.
 const PORT_STEP: u16 = 100;
@@ -339,7 +340,7 @@ mod tests {
                 options.map(|name| format!("{name}={}", if name == option { &*taken.1 } else { "0" }));
             let line = std::iter::once("dev".to_owned()).chain(ports);
             let error = <Line as clap::Parser>::parse_from(line).dev.ports().unwrap_err();
-            let text = crate::failure::messages(&error).join(" ");
+            let text = ottla_commands::failure::messages(&error).join(" ");
             assert!(text.contains(&taken.1) && text.contains(&format!("with {option}")), "{text}");
         }
     }

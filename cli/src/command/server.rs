@@ -5,20 +5,20 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::Args;
+use ottla_commands::failure::{self, Failure, Failures, Told};
+use ottla_commands::node_config::{self, Findings, LogFormat, NodeConfig, Origin, Problem};
+use ottla_commands::parse;
+use ottla_commands::scram::FirstUser;
+use ottla_commands::secret_files::secret_files;
+use ottla_commands::signals::Stop;
 use ottla_link::{ControlRuntime, control_runtime};
 use ottla_proto::metadata::MetadataRecord;
 
 use crate::allocator;
-use crate::failure::{self, Failure, Failures, Told};
-use crate::node_config::{self, Findings, LogFormat, NodeConfig, Origin, Problem};
-use crate::parse;
-use crate::scram::FirstUser;
-use crate::secret_files::secret_files;
 use crate::server::adopt::{self, Beginning};
 use crate::server::claims::{self, Claims};
 use crate::server::node::Node;
 use crate::server::ports::Ports;
-use crate::server::signals::Stop;
 use crate::server::{limits, logging};
 
 /// The arguments.

@@ -3,13 +3,13 @@
 
 use std::path::{Path, PathBuf};
 
+use ottla_commands::failure::Failure;
+use ottla_commands::node_config::NodeConfig;
 use ottla_controller::IdentityError;
 use ottla_log::directory::{self, Kind, Owner};
 
 use super::adopt::{self, progress};
 use super::disk_users::refuse_used;
-use crate::failure::Failure;
-use crate::node_config::NodeConfig;
 
 /// What the disks say.
 #[derive(Debug, PartialEq, Eq)]
@@ -232,10 +232,10 @@ fn refuse_other_place(config: &NodeConfig) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
+    use ottla_commands::node_config::NodeConfig;
     use uuid::Uuid;
 
     use super::*;
-    use crate::node_config::NodeConfig;
 
     struct Disks(tempfile::TempDir);
 
@@ -265,7 +265,7 @@ mod tests {
             let before = self.files();
             let seen = look(&config.unwrap_or_else(|| panic!("{findings:?}")), adopts);
             assert_eq!(self.files(), before, "a look writes nothing");
-            seen.map_err(|error| crate::failure::messages(&error).join("\n"))
+            seen.map_err(|error| ottla_commands::failure::messages(&error).join("\n"))
         }
 
         fn files(&self) -> Vec<PathBuf> {

@@ -3,15 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_admin::http::{ClientApi, ClientPort, Login};
+use ottla_admin::http::{self, ClientPort, Login};
 use ottla_broker::Broker;
+use ottla_commands::node_config::{Address, ClientApi, ClientListener, HttpAddress};
 use ottla_rest::RestOptions;
 use ottla_security::HttpSecurity;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-
-use crate::node_config::{Address, ClientListener, HttpAddress};
 
 /// When the node stops, open requests have this long to finish, and consumers to leave their groups.
 const DRAIN_MAX: Duration = Duration::from_secs(3);
@@ -39,18 +38,22 @@ impl ClientPorts {
         security: Option<Arc<HttpSecurity>>,
     ) -> std::io::Result<()> {
         let (api, is_tls, bound) = (wanted.api, wanted.http.is_tls, socket.local_addr()?);
-        let routes = match api {
-            ClientApi::Registry => ottla_admin::registry::router(broker.context()),
+        let (served, routes) = match api {
+            ClientApi::Registry => {
+                (http::ClientApi::Registry, ottla_admin::registry::router(broker.context()))
+            }
             ClientApi::Rest => {
                 let options = RestOptions { is_tls, port: bound.port() };
-                ottla_rest::router(broker.context(), options, &self.tasks, self.stop.child_token())
+                let routes =
+                    ottla_rest::router(broker.context(), options, &self.tasks, self.stop.child_token());
+                (http::ClientApi::Rest, routes)
             }
         };
         let address =
             HttpAddress { address: Address { host: bound.ip().to_string(), port: bound.port() }, is_tls };
         tracing::info!(%address, property = api.property(), "serving the {}", api.name());
         self.addresses.push((api, address.to_string()));
-        let port = ClientPort { api, login, security: security.filter(|_| is_tls) };
+        let port = ClientPort { api: served, login, security: security.filter(|_| is_tls) };
         let (unfenced, stop) = (broker.unfenced(), self.stop.clone());
         self.tasks.spawn(async move {
             // Like the Kafka listeners: until then, the broker's users and ACLs may be out of date.

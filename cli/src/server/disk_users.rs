@@ -2,10 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
+use ottla_commands::failure::Failure;
+use ottla_commands::node_config::NodeConfig;
 use ottla_log::directory;
-
-use crate::failure::Failure;
-use crate::node_config::NodeConfig;
 
 /// A directory of this node that Kafka or Ottla is using, and the process in words.
 pub(crate) fn user_of_disks(config: &NodeConfig) -> Option<(PathBuf, String)> {

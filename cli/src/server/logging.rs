@@ -7,6 +7,8 @@ use std::io::{self, IsTerminal};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use ottla_api::loggers;
+use ottla_commands::node_config::LogFormat;
+use ottla_commands::output::visible;
 use ottla_link::log_limit::LogLimit;
 use tracing::field::{Field, Visit};
 use tracing::subscriber::Interest;
@@ -14,9 +16,6 @@ use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::layer::{Context, Filter, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, fmt, reload};
-
-use crate::node_config::LogFormat;
-use crate::output::visible;
 
 /// What is logged when the environment says nothing. What the libraries below us find worth a word is not: openraft
 /// warns of each heartbeat that fails, and the controller says once that a peer went and once that it is back. `openraft::raft` calls it

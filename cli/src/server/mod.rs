@@ -14,7 +14,6 @@
 //! | [`limits`] | open files |
 //! | [`logging`] | writes log events to stderr |
 //! | `traces` | sends spans to a collector, with the feature `otlp` |
-//! | [`signals`] | Ctrl-C and SIGTERM |
 
 pub(crate) mod adopt;
 pub(crate) mod claims;
@@ -28,6 +27,5 @@ mod options;
 mod own_thread;
 pub(crate) mod ports;
 mod secret;
-pub(crate) mod signals;
 #[cfg(feature = "otlp")]
 mod traces;

@@ -19,6 +19,8 @@ use ottla_admin::grpc::{AdminService, node_gate};
 use ottla_admin::http;
 use ottla_api::quotas::Quotas;
 use ottla_broker::{Broker, StartError};
+use ottla_commands::failure::Failure;
+use ottla_commands::node_config::{Address, HttpAddress, NodeConfig};
 use ottla_controller::{Controller, ControllerOptions};
 use ottla_link::{ControlRuntime, ControllerClient, ImageHandle, NodeStatus, follow_metadata};
 use ottla_log::directory::{self, DirectoryLock, Owner};
@@ -41,8 +43,6 @@ use super::options::{self, Shared};
 use super::own_thread;
 use super::ports::Ports;
 use super::secret;
-use crate::failure::Failure;
-use crate::node_config::{Address, HttpAddress, NodeConfig};
 
 /// The other controllers get so long to say which cluster they belong to.
 const STRANGERS_PATIENCE: Duration = Duration::from_millis(500);

@@ -10,6 +10,7 @@ use ottla_api::network::{ConnectionMaxima, ConnectionRates, ListenerOptions};
 use ottla_api::quotas::rate::Windows;
 use ottla_api::quotas::{QuotaWindows, Quotas};
 use ottla_api::{AdvertisedListener, BrokerOptions};
+use ottla_commands::node_config::{Listener, NodeConfig};
 use ottla_controller::ControllerOptions;
 use ottla_coordinator::consumer_group::{ConsumerGroupConfig, MigrationPolicy};
 use ottla_coordinator::group::GroupConfig;
@@ -26,8 +27,6 @@ use ottla_metadata::config::{assignors, get_bool, get_f64, get_i32, get_i64, get
 use ottla_partitions::{CleanerOptions, ReplicaOptions};
 use ottla_security::Memory;
 use ottla_wire::text::Text;
-
-use crate::node_config::{Listener, NodeConfig};
 
 /// Heartbeats in an election timeout: some may be lost or late without an election.
 const HEARTBEATS_PER_ELECTION: u64 = 6;

@@ -3,11 +3,10 @@
 use std::io;
 
 use anyhow::Context;
+use ottla_commands::failure::Failure;
+use ottla_commands::node_config::{Address, ClientListener, NodeConfig};
 use ottla_link::ControlRuntime;
 use tokio::net::TcpListener;
-
-use crate::failure::Failure;
-use crate::node_config::{Address, ClientListener, NodeConfig};
 
 /// The ports that are bound.
 #[derive(Debug)]
@@ -81,10 +80,10 @@ fn reason(error: &io::Error) -> String {
 
 #[cfg(test)]
 mod tests {
-    use ottla_admin::http::ClientApi;
+    use ottla_commands::node_config::ClientApi;
+    use ottla_commands::node_config::HttpAddress;
 
     use super::*;
-    use crate::node_config::HttpAddress;
 
     #[tokio::test]
     async fn a_port_that_is_taken_stops_the_node_only_if_it_was_set() {
@@ -93,7 +92,7 @@ mod tests {
         let wanted = ClientListener { api: ClientApi::Registry, http, is_default: true };
         assert!(for_clients(&wanted).await.unwrap().is_none());
         let error = for_clients(&ClientListener { is_default: false, ..wanted }).await.unwrap_err();
-        let text = crate::failure::messages(&error.into()).join(" ");
+        let text = ottla_commands::failure::messages(&error.into()).join(" ");
         assert!(text.contains("another process") && text.contains("ottla.registry.listener"), "{text}");
     }
 }

@@ -7,11 +7,10 @@ use std::path::Path;
 use anyhow::Context;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use ottla_commands::failure::Failure;
+use ottla_commands::node_config::{NodeConfig, SecretSource, is_local};
 use ottla_metadata::acl::AuthorizerOptions;
 use ottla_security::{ClusterSecret, NodeLogin, doors};
-
-use crate::failure::Failure;
-use crate::node_config::{NodeConfig, SecretSource, is_local};
 
 /// Random bytes of a secret that is made here.
 const SECRET_BYTES: usize = 32;

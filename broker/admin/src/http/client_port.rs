@@ -39,22 +39,11 @@ pub enum ClientApi {
 }
 
 impl ClientApi {
-    /// Each has its own port.
-    pub const ALL: [Self; 2] = [Self::Registry, Self::Rest];
-
     /// Its name in messages.
-    pub fn name(self) -> &'static str {
+    fn name(self) -> &'static str {
         match self {
             Self::Registry => "schema registry",
             Self::Rest => "REST API",
-        }
-    }
-
-    /// The property with its address.
-    pub fn property(self) -> &'static str {
-        match self {
-            Self::Registry => "ottla.registry.listener",
-            Self::Rest => "ottla.rest.listener",
         }
     }
 }

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use ottla_commands::failure::{self, Silent};
+use ottla_commands::node_config::NodeConfig;
+use ottla_commands::output::{self, Output, counted};
 use ottla_metadata::kafka::{self, Verdict};
 use ottla_proto::take_over::{KafkaState, NodeReport};
 use serde::Serialize;
 
 use super::{Loaded, Nodes};
-use crate::failure::{self, Silent};
-use crate::node_config::NodeConfig;
-use crate::output::{self, Output, counted};
 use crate::server::adopt::{Beginning, Counts, Survey};
 use crate::server::claims::{self, Claims};
 use crate::server::disk_users;

@@ -6,11 +6,11 @@ mod undo;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use ottla_commands::failure::Failure;
+use ottla_commands::node_config::{self, Findings, NodeConfig};
+use ottla_commands::output::Output;
+use ottla_commands::parse;
 
-use crate::failure::Failure;
-use crate::node_config::{self, Findings, NodeConfig};
-use crate::output::Output;
-use crate::parse;
 use crate::server::adopt::refuse_zookeeper_file;
 
 /// A command.

@@ -3,11 +3,11 @@
 
 use anyhow::Context;
 use clap::Args;
+use ottla_commands::failure::Failure;
+use ottla_commands::output::{Output, lines};
 use serde::Serialize;
 
 use super::Nodes;
-use crate::failure::Failure;
-use crate::output::{Output, lines};
 use crate::server::adopt::progress;
 use crate::server::{claims, disk_users};
 

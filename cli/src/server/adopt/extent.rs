@@ -6,11 +6,11 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
+use ottla_commands::failure::Failure;
 use ottla_log::index::{Entry, Position};
 use ottla_wire::records::{BatchError, BatchHeader, HEADER_BYTES};
 
 use super::metadata_log::Batches;
-use crate::failure::Failure;
 
 /// How far a log reaches, and how large it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,11 +8,10 @@ use std::io::{BufReader, ErrorKind, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use ottla_commands::node_config::NodeConfig;
 use ottla_metadata::kafka::{KafkaLog, KafkaLogError, KafkaLogReader};
 use ottla_wire::records::{Batch, BatchHeader, HEADER_BYTES};
 use serde::Deserialize;
-
-use crate::node_config::NodeConfig;
 
 /// The log's directory, beside partitions.
 const DIRECTORY: &str = "__cluster_metadata-0";

@@ -27,6 +27,9 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ottla_commands::failure::Failure;
+use ottla_commands::node_config::NodeConfig;
+use ottla_commands::output::counted;
 use ottla_metadata::kafka;
 use ottla_proto::metadata::MetadataRecord;
 use ottla_proto::metadata::metadata_record::Record;
@@ -38,9 +41,6 @@ use self::disks::Found;
 pub(crate) use self::metadata_log::find as find_metadata_log;
 use self::metadata_log::{MetadataLog, ReadError};
 pub(crate) use self::survey::Survey;
-use crate::failure::Failure;
-use crate::node_config::NodeConfig;
-use crate::output::counted;
 
 const OWN_THE_FILES: &str =
     "make the user that runs Ottla the owner of all files in log.dirs and metadata.log.dir";

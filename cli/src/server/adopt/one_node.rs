@@ -11,6 +11,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use bytes::Bytes;
+use ottla_commands::failure::Failure;
+use ottla_commands::node_config::NodeConfig;
 use ottla_metadata::config::{self, CLEANUP_ENABLE};
 use ottla_metadata::internal_topics;
 use ottla_metadata::kafka::{KafkaLog, KafkaPartition, setting};
@@ -21,8 +23,6 @@ use uuid::Uuid;
 use super::disks::{Found, Place};
 use super::metadata_log::{MetadataLog, ReadError};
 use super::{is_of_zookeeper, refuse_log};
-use crate::failure::Failure;
-use crate::node_config::NodeConfig;
 
 /// Kafka hands out producer ids from 0 on. Where it is not known how far it has come, new producers begin here: they must not be taken for
 /// old ones.

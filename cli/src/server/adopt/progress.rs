@@ -13,13 +13,12 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use anyhow::Context;
+use ottla_commands::failure::Failure;
+use ottla_commands::node_config::NodeConfig;
 use ottla_controller::dump::{self, EntryContent};
 use ottla_proto::metadata::metadata_record::Record;
 use ottla_proto::take_over::Agreement;
 use prost::Message;
-
-use crate::failure::Failure;
-use crate::node_config::NodeConfig;
 
 const MARKER: &str = "taking-over";
 const AGREEMENT: &str = "kafka-agreement";

@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use ottla_commands::failure::{Failure, Failures};
+use ottla_commands::node_config::NodeConfig;
 use ottla_controller::MESSAGE_BYTES_MAX;
 use ottla_link::NodeStatus;
 use ottla_metadata::kafka::{self, Verdict};
@@ -20,9 +22,6 @@ use ottla_proto::transport::{Dial, Gate};
 use tonic::service::RoutesBuilder;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Code, Request, Response, Status};
-
-use crate::failure::{Failure, Failures};
-use crate::node_config::NodeConfig;
 
 /// Between two reports to one controller.
 const PAUSE: Duration = Duration::from_millis(200);

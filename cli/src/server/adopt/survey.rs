@@ -3,6 +3,8 @@
 use std::path::Path;
 
 use bytes::Bytes;
+use ottla_commands::failure::Failure;
+use ottla_commands::node_config::NodeConfig;
 use ottla_log::directory;
 use ottla_metadata::config::get_i32;
 use ottla_proto::take_over::{LogDirectory, NodeReport, Replica};
@@ -11,8 +13,6 @@ use prost::Message;
 use super::disks::Found;
 use super::metadata_log::{self, MetadataLog};
 use super::{extent, refuse_log};
-use crate::failure::Failure;
-use crate::node_config::NodeConfig;
 
 /// The first entry of the new Raft log has all records, and must fit into one message with room to spare.
 const REPORT_BYTES_MAX: usize = ottla_controller::MESSAGE_BYTES_MAX / 2;

@@ -21,7 +21,7 @@ const PREFIX: &str = "listener.name.";
 
 /// Where the cluster's secret is.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum SecretSource {
+pub enum SecretSource {
     /// In the properties.
     Text(Secret),
     /// In a file, which the first node makes.
@@ -30,9 +30,11 @@ pub(crate) enum SecretSource {
 
 /// The cluster's secret, if there is one, and whether nobody is a node without it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct NodeSecret {
-    pub(crate) source: Option<SecretSource>,
-    pub(crate) is_required: bool,
+pub struct NodeSecret {
+    /// `None`: there is no secret.
+    pub source: Option<SecretSource>,
+    /// Whether every node must show the secret.
+    pub is_required: bool,
 }
 
 pub(super) fn secret(settings: &Settings, findings: &mut Findings) -> NodeSecret {

@@ -5,16 +5,17 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::output::Format;
+use crate::failure::Failure;
+use crate::output::{Format, Output};
 use crate::parse;
 
 /// Flags of every command.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Options for every command")]
-pub(crate) struct Global {
+pub struct Global {
     /// gRPC addresses of one or more nodes in the cluster [default: 127.0.0.1:9093]
     #[arg(long, global = true, env = "OTTLA_SERVER", value_name = "HOST:PORT[,…]", hide_env_values = true)]
-    pub(crate) server: Option<String>,
+    pub server: Option<String>,
     /// Kafka addresses for reading and writing records, instead of the ones that --server reports
     #[arg(
         long,
@@ -26,7 +27,7 @@ pub(crate) struct Global {
     pub(crate) bootstrap: Option<String>,
     /// Output format
     #[arg(long, short, global = true, value_enum, default_value_t, hide_default_value = true)]
-    pub(crate) output: Format,
+    pub output: Format,
     /// Print nothing when the command succeeds
     #[arg(long, short, global = true)]
     pub(crate) quiet: bool,
@@ -38,10 +39,22 @@ pub(crate) struct Global {
     pub(crate) profile: Option<String>,
     #[command(flatten)]
     pub(crate) access: crate::access::Flags,
-    /// The file that `--config` names. `arguments::read` fills this in.
+    /// The file that `--config` names. The binary fills this in.
     #[arg(skip)]
-    pub(crate) profiles: Option<PathBuf>,
-    /// `--bootstrap` was typed, and `--server` was not. `arguments::read` fills this in.
+    pub profiles: Option<PathBuf>,
+    /// `--bootstrap` was typed, and `--server` was not. The binary fills this in.
     #[arg(skip)]
-    pub(crate) is_bootstrap_alone: bool,
+    pub is_bootstrap_alone: bool,
+}
+
+impl Global {
+    /// Where the results go, for every command except `config reference`.
+    pub fn output_without_markdown(&self) -> anyhow::Result<Output> {
+        if self.output == Format::Markdown {
+            return Err(Failure::usage("only 'config reference' can print Markdown")
+                .hint("use --output table, json or yaml")
+                .into());
+        }
+        Ok(Output { format: self.output, quiet: self.quiet })
+    }
 }

@@ -45,7 +45,7 @@ pub(crate) fn bytes(text: &str) -> Result<u64, String> {
 }
 
 /// `name=value`; the value may be empty and may hold further `=`.
-pub(crate) fn name_value(text: &str) -> Result<(String, String), String> {
+pub fn name_value(text: &str) -> Result<(String, String), String> {
     let (name, value) =
         text.split_once('=').ok_or_else(|| format!("'{text}' must have the format name=value"))?;
     if name.trim().is_empty() {

@@ -254,7 +254,7 @@ mod tests {
     fn a_registry_that_is_less_protected_than_kafka_is_told() {
         use SecurityProtocol::{Plaintext, SaslPlaintext, Ssl};
         let of = |address, protocol| {
-            let (api, http) = (ottla_admin::http::ClientApi::Registry, HttpAddress::parse(address).unwrap());
+            let (api, http) = (crate::node_config::ClientApi::Registry, HttpAddress::parse(address).unwrap());
             let port = ClientListener { api, http, is_default: false };
             client_port(&port, &readings(vec![listening("A", "", protocol)], &[])).level
         };

@@ -241,13 +241,13 @@ mod tests {
 
     #[test]
     fn the_page_is_fresh() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/properties.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/properties.md");
         let shown = markdown(&of_kinds(&KINDS));
         if std::env::var_os("OTTLA_WRITE_DOCS").is_some() {
             std::fs::write(path, &shown).unwrap();
         }
         let there = std::fs::read_to_string(path).unwrap_or_default();
-        assert!(there == shown, "OTTLA_WRITE_DOCS=1 cargo test -p ottla --bin ottla reference");
+        assert!(there == shown, "OTTLA_WRITE_DOCS=1 cargo test -p ottla-commands reference");
     }
 
     /// All that is compiled into a node, without tests and without the tables of properties themselves.
@@ -275,7 +275,7 @@ mod tests {
     fn what_works_is_named_in_the_sources() {
         /// Names that are put together: `{prefix}.window.num`, `{kind}.session.timeout.ms`.
         const COMPOSED: [&str; 2] = [".window.num", ".window.size.seconds"];
-        let root = std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
+        let root = std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
         let mut all = String::new();
         for folder in ["broker", "controller", "cli"] {
             sources(&root.join(folder), &mut all);
@@ -301,7 +301,7 @@ mod tests {
     fn what_has_no_effect_makes_no_options() {
         // Of whose values one counts, as its note says.
         const HALF: &str = "group.coordinator.rebalance.protocols";
-        let options = include_str!("../../server/options.rs").split("#[cfg(test)]").next().unwrap();
+        let options = include_str!("../../../../src/server/options.rs").split("#[cfg(test)]").next().unwrap();
         let read: Vec<&str> = definitions(ConfigKind::Broker)
             .map(|found| found.name)
             .filter(|name| replacement_note(name).is_some() && *name != HALF)

@@ -23,7 +23,7 @@ use crate::output::counted;
 use crate::parse;
 use crate::profile::Session;
 use crate::registry::encoder::{Encoder, SchemaChoice};
-use crate::server::signals::Stop;
+use crate::signals::Stop;
 
 /// Longest line that is taken: no broker takes a larger record by far.
 const LINE_BYTES_MAX: u64 = 256 * 1024 * 1024;
@@ -334,11 +334,12 @@ fn read_line(input: &mut impl BufRead) -> io::Result<Option<Vec<u8>>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::command::Word;
+    use crate::command::tests::read;
 
     fn produce(words: &[&str]) -> Produce {
-        let words = ["ottla", "produce", "t"].iter().chain(words);
-        match crate::arguments::read(words).unwrap().command {
-            crate::arguments::Command::Produce(produce) => produce,
+        match read(&[&["produce", "t"], words].concat()) {
+            Word::Produce(produce) => produce,
             _ => panic!("not a produce"),
         }
     }

@@ -9,11 +9,11 @@ use std::process::ExitCode;
 /// Exit code of a command that was refused or failed.
 pub(crate) const FAILED: u8 = 1;
 /// Exit code of a command that was called wrongly, or of a server whose configuration is wrong.
-pub(crate) const USAGE: u8 = 2;
+pub const USAGE: u8 = 2;
 
 /// One refusal, ready to be shown.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Failure {
+pub struct Failure {
     message: String,
     hint: Option<String>,
     code: u8,
@@ -22,17 +22,17 @@ pub(crate) struct Failure {
 
 impl Failure {
     /// Refused or failed: exit code 1.
-    pub(crate) fn new(message: impl Into<String>) -> Self {
+    pub fn new(message: impl Into<String>) -> Self {
         Self { message: message.into(), hint: None, code: FAILED, is_of_connection: false }
     }
 
     /// Called wrongly: exit code 2.
-    pub(crate) fn usage(message: impl Into<String>) -> Self {
+    pub fn usage(message: impl Into<String>) -> Self {
         Self { code: USAGE, ..Self::new(message) }
     }
 
     /// Adds what to do about it; an empty hint is none.
-    pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
+    pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into()).filter(|hint| !hint.is_empty());
         self
     }
@@ -66,11 +66,11 @@ impl std::error::Error for Failure {}
 
 /// Several refusals of one command, each with its own line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Failures(pub(crate) Vec<Failure>);
+pub struct Failures(pub Vec<Failure>);
 
 impl Failures {
     /// Nothing when there is nothing to report.
-    pub(crate) fn check(failures: Vec<Failure>) -> anyhow::Result<()> {
+    pub fn check(failures: Vec<Failure>) -> anyhow::Result<()> {
         if failures.is_empty() { Ok(()) } else { Err(Self(failures).into()) }
     }
 }
@@ -88,7 +88,7 @@ impl std::error::Error for Failures {}
 
 /// A command whose result is bad news but which has said everything: only the exit code is left to give.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Silent;
+pub struct Silent;
 
 impl fmt::Display for Silent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -112,7 +112,7 @@ impl std::error::Error for Drifted {}
 
 /// A failure that was told where the log goes: only the exit code is left to give.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Told(pub(crate) u8);
+pub struct Told(pub u8);
 
 impl fmt::Display for Told {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -123,19 +123,19 @@ impl fmt::Display for Told {
 impl std::error::Error for Told {}
 
 /// The exit code of an error that has something to say.
-pub(crate) fn code(error: &anyhow::Error) -> Option<u8> {
+pub fn code(error: &anyhow::Error) -> Option<u8> {
     let (text, code) = explain(error);
     (!text.is_empty()).then_some(code)
 }
 
 /// The lines of an error message, without the words at the beginning.
-pub(crate) fn messages(error: &anyhow::Error) -> Vec<String> {
+pub fn messages(error: &anyhow::Error) -> Vec<String> {
     let (text, _) = explain(error);
     text.lines().map(|line| line.strip_prefix("error: ").unwrap_or(line).to_owned()).collect()
 }
 
 /// Writes a failure to stderr and gives its exit code.
-pub(crate) fn report(error: &anyhow::Error) -> ExitCode {
+pub fn report(error: &anyhow::Error) -> ExitCode {
     let (text, code) = explain(error);
     eprint!("{text}");
     ExitCode::from(code)

@@ -36,7 +36,7 @@ const OTHER_VARIABLES: [&str; 20] = [
 
 /// Where a setting was made.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Origin {
+pub enum Origin {
     /// A line of the file.
     Line(usize),
     /// A variable of the environment.
@@ -57,13 +57,13 @@ impl fmt::Display for Origin {
 
 /// Something that is wrong, or of which the user should know.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Problem {
+pub struct Problem {
     /// `None`: nobody made the setting.
-    pub(crate) origin: Option<Origin>,
+    pub origin: Option<Origin>,
     /// The property.
-    pub(crate) name: String,
+    pub name: String,
     /// What is wrong with it and what to do.
-    pub(crate) message: String,
+    pub message: String,
 }
 
 impl fmt::Display for Problem {
@@ -88,13 +88,13 @@ pub(crate) struct Settings(BTreeMap<String, Setting>);
 
 /// What is wrong so far, and what is only worth a word.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Findings {
+pub struct Findings {
     /// The node must not start.
-    pub(crate) problems: Vec<Problem>,
+    pub problems: Vec<Problem>,
     /// It may.
-    pub(crate) warnings: Vec<Problem>,
+    pub warnings: Vec<Problem>,
     /// The log is to be JSON, whatever else is wrong.
-    pub(crate) wants_json: bool,
+    pub wants_json: bool,
 }
 
 impl Findings {
@@ -488,21 +488,6 @@ mod tests {
         }
         for unknown in ["LISTENER_NAME_A_LOG_DIRS", "LISTENER_NAME_", "LISTENER_NAME_A", "LISTENER_NAMES"] {
             assert_eq!(listener_property(unknown), None);
-        }
-    }
-
-    #[test]
-    fn variables_of_the_command_line_are_no_properties() {
-        use clap::CommandFactory;
-        fn names(command: &clap::Command, all: &mut Vec<String>) {
-            all.extend(command.get_arguments().filter_map(|one| Some(one.get_env()?.to_str()?.to_owned())));
-            command.get_subcommands().for_each(|inner| names(inner, all));
-        }
-        let mut all = vec!["OTTLA_SASL_PASSWORD".to_owned()];
-        names(&crate::arguments::Arguments::command(), &mut all);
-        for variable in all {
-            let (_, findings) = gather("", &[(&variable, "127.0.0.1:1")], &[]);
-            assert_eq!(findings, Findings::default(), "{variable}");
         }
     }
 

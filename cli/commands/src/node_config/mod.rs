@@ -21,72 +21,82 @@ use ottla_metadata::config::{get_list, get_string};
 use ottla_security::SecurityProtocol;
 use ottla_tier_store::TierOptions;
 
-pub(crate) use self::address::{Address, HttpAddress, Listener, is_local};
-pub(crate) use self::client_ports::ClientListener;
+pub use self::address::{Address, HttpAddress, Listener, is_local};
+pub use self::client_ports::{ClientApi, ClientListener};
 use self::network::Network;
 use self::settings::Settings;
-pub(crate) use self::settings::{Findings, Origin, Problem};
-pub(crate) use self::trust::{NodeSecret, SecretSource};
+pub use self::settings::{Findings, Origin, Problem};
+pub use self::trust::{NodeSecret, SecretSource};
 use crate::failure::Failure;
 
 /// What a node is.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Roles {
-    pub(crate) broker: bool,
-    pub(crate) controller: bool,
+pub struct Roles {
+    /// It serves Kafka clients.
+    pub broker: bool,
+    /// It takes part in the quorum.
+    pub controller: bool,
 }
 
 /// How logs are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LogFormat {
+pub enum LogFormat {
+    /// Lines for people.
     Text,
+    /// One JSON object per line.
     Json,
 }
 
 /// The listener for gRPC: Raft, broker-to-controller, admin.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct GrpcListener {
+pub struct GrpcListener {
     /// Name and where to bind.
-    pub(crate) listener: Listener,
+    pub listener: Listener,
     /// Where others reach it.
-    pub(crate) endpoint: Address,
+    pub endpoint: Address,
 }
 
 /// Everything that a node is started with.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct NodeConfig {
-    pub(crate) node_id: i32,
-    pub(crate) roles: Roles,
+pub struct NodeConfig {
+    /// `node.id`.
+    pub node_id: i32,
+    /// `process.roles`.
+    pub roles: Roles,
     /// Kafka listeners; none of a node that is no broker.
-    pub(crate) listeners: Vec<Listener>,
+    pub listeners: Vec<Listener>,
     /// The addresses that clients get. Port 0 stands for the port that is bound.
-    pub(crate) advertised: Vec<Listener>,
+    pub advertised: Vec<Listener>,
     /// What each listener speaks, by its name.
-    pub(crate) protocols: BTreeMap<String, SecurityProtocol>,
-    pub(crate) inter_broker_listener: String,
+    pub protocols: BTreeMap<String, SecurityProtocol>,
+    /// Name of the listener that other brokers use.
+    pub inter_broker_listener: String,
     /// Name of the listener that controllers are reached by.
-    pub(crate) controller_listener: String,
+    pub controller_listener: String,
     /// `None`: a broker without an admin plane of its own.
-    pub(crate) grpc: Option<GrpcListener>,
+    pub grpc: Option<GrpcListener>,
     /// Node ids and gRPC endpoints of the controllers; empty of a broker that knows only endpoints.
-    pub(crate) voters: Vec<(i32, Address)>,
+    pub voters: Vec<(i32, Address)>,
     /// gRPC endpoints by which a controller finds a quorum that does not know it yet.
-    pub(crate) bootstrap_servers: Vec<Address>,
+    pub bootstrap_servers: Vec<Address>,
     /// gRPC endpoints of the controllers.
-    pub(crate) controllers: Vec<Address>,
-    pub(crate) log_dirs: Vec<PathBuf>,
-    pub(crate) metadata_dir: PathBuf,
+    pub controllers: Vec<Address>,
+    /// Where partitions are stored.
+    pub log_dirs: Vec<PathBuf>,
+    /// Where a controller stores the metadata.
+    pub metadata_dir: PathBuf,
     /// `None`: no HTTP port.
-    pub(crate) http: Option<HttpAddress>,
+    pub http: Option<HttpAddress>,
     /// The schema registry and the REST API, if they are on.
-    pub(crate) client_ports: Vec<ClientListener>,
+    pub client_ports: Vec<ClientListener>,
     /// By what the nodes of the cluster know one another.
-    pub(crate) secret: NodeSecret,
-    pub(crate) log_format: LogFormat,
+    pub secret: NodeSecret,
+    /// How log events are written.
+    pub log_format: LogFormat,
     /// Where spans of requests go; `None`: nowhere.
-    pub(crate) otlp_endpoint: Option<String>,
+    pub otlp_endpoint: Option<String>,
     /// Everything that was set, by Kafka's names.
-    pub(crate) properties: Arc<BTreeMap<String, String>>,
+    pub properties: Arc<BTreeMap<String, String>>,
 }
 
 /// A controller's directory in `metadata.log.dir`. No topic can have this name, so partitions can be in the same place.
@@ -97,17 +107,17 @@ const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorize
 
 impl NodeConfig {
     /// What a listener speaks.
-    pub(crate) fn protocol(&self, listener: &str) -> SecurityProtocol {
+    pub fn protocol(&self, listener: &str) -> SecurityProtocol {
         self.protocols.get(listener).copied().unwrap_or_default()
     }
 
     /// Whether any HTTP port uses TLS. They share the settings for it.
-    pub(crate) fn has_https(&self) -> bool {
+    pub fn has_https(&self) -> bool {
         has_https(self.http.as_ref(), &self.client_ports)
     }
 
     /// Reads and checks. With problems there is no configuration.
-    pub(crate) fn load(
+    pub fn load(
         text: &str,
         environment: impl IntoIterator<Item = (String, String)>,
         flags: &[(String, String)],
@@ -180,13 +190,13 @@ impl NodeConfig {
 }
 
 /// The text of a property file.
-pub(crate) fn read_file(file: &Path) -> Result<String, Failure> {
+pub fn read_file(file: &Path) -> Result<String, Failure> {
     std::fs::read_to_string(file)
         .map_err(|error| Failure::usage(format!("cannot read {}: {error}", file.display())))
 }
 
 /// The process's environment. A variable that is no text cannot be one of ours.
-pub(crate) fn environment() -> impl Iterator<Item = (String, String)> {
+pub fn environment() -> impl Iterator<Item = (String, String)> {
     std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
 }

@@ -21,7 +21,7 @@ use crate::bootstrap::bootstrap;
 use crate::failure::Failure;
 use crate::profile::Session;
 use crate::registry::decoder::{Decoded, Decoder};
-use crate::server::signals::Stop;
+use crate::signals::Stop;
 
 /// The arguments.
 #[derive(Debug, Args)]

@@ -395,13 +395,13 @@ mod tests {
             of(&pem)[0].ends_s.as_ref().is_err_and(|error| error.contains("key")),
             "it has no private key"
         );
-        let key = include_str!("../../../broker/security/src/tls/fixtures/old/old.key");
+        let key = include_str!("../../../../broker/security/src/tls/fixtures/old/old.key");
         fs::write(&file, [include_str!("testdata/ends-2030-01-02.pem"), key].concat()).unwrap();
         assert_eq!(of(&pem)[0].ends_s, Ok(1_893_553_445));
         let missing = of(&[("ssl.keystore.type", "PEM"), ("ssl.keystore.location", "/no/such/file")]);
         assert!(missing[0].ends_s.is_err());
         // What Java's keytool makes, with its password and without.
-        let store = concat!(env!("CARGO_MANIFEST_DIR"), "/../broker/security/src/tls/fixtures/key.p12");
+        let store = concat!(env!("CARGO_MANIFEST_DIR"), "/../../broker/security/src/tls/fixtures/key.p12");
         let open = [("ssl.keystore.location", store), ("ssl.keystore.password", "store-secret")];
         assert!(of(&open)[0].ends_s.as_ref().is_ok_and(|ends_s| *ends_s > 1_700_000_000));
         assert!(of(&open[..1])[0].ends_s.is_err());

@@ -3,20 +3,51 @@
 //! Both are on by default, also on a node whose property file was written for Kafka. So a default must not expose more than the Kafka
 //! listeners do, and must never keep a node from starting.
 
-use ottla_admin::http::ClientApi;
 use ottla_metadata::config::get_string;
 
 use super::address::{Address, HttpAddress, is_local};
 use super::network::Network;
 use super::settings::{Findings, Settings};
 
+/// What a port serves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ClientApi {
+    /// The schema registry.
+    Registry,
+    /// Records over HTTP.
+    Rest,
+}
+
+impl ClientApi {
+    /// Each has its own port.
+    pub const ALL: [Self; 2] = [Self::Registry, Self::Rest];
+
+    /// Its name in messages.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Registry => "schema registry",
+            Self::Rest => "REST API",
+        }
+    }
+
+    /// The property with its address.
+    pub fn property(self) -> &'static str {
+        match self {
+            Self::Registry => "ottla.registry.listener",
+            Self::Rest => "ottla.rest.listener",
+        }
+    }
+}
+
 /// The port of one of these APIs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct ClientListener {
-    pub(crate) api: ClientApi,
-    pub(crate) http: HttpAddress,
+pub struct ClientListener {
+    /// What it serves.
+    pub api: ClientApi,
+    /// Where it listens.
+    pub http: HttpAddress,
     /// Nobody has asked for this address, so the node starts without the port if it cannot bind it.
-    pub(crate) is_default: bool,
+    pub is_default: bool,
 }
 
 /// The ports that are on. A node that is only a controller has none, so that all nodes can share these properties.

@@ -5,16 +5,16 @@ use std::net::IpAddr;
 
 /// A host and a port.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Address {
+pub struct Address {
     /// Without brackets; empty: every address of this machine.
-    pub(crate) host: String,
+    pub host: String,
     /// 0: any that is free.
-    pub(crate) port: u16,
+    pub port: u16,
 }
 
 impl Address {
     /// `host:port`.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, String> {
         let wrong = || format!("'{text}' must have the format HOST:PORT");
         let (host, port) = text.trim().rsplit_once(':').ok_or_else(wrong)?;
         let port = port.parse().map_err(|_| format!("'{port}' in '{text}' is not a port (0 to 65535)"))?;
@@ -56,14 +56,16 @@ impl fmt::Display for Address {
 
 /// The address of an HTTP port: `host:port`, `http://host:port` or, with TLS, `https://host:port`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct HttpAddress {
-    pub(crate) address: Address,
-    pub(crate) is_tls: bool,
+pub struct HttpAddress {
+    /// Where it listens.
+    pub address: Address,
+    /// Whether it uses HTTPS.
+    pub is_tls: bool,
 }
 
 impl HttpAddress {
     /// Any of the three.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, String> {
         let text = text.trim();
         let (is_tls, rest) = match text.split_once("://") {
             Some((scheme, rest)) if scheme.eq_ignore_ascii_case("https") => (true, rest),
@@ -85,13 +87,15 @@ impl fmt::Display for HttpAddress {
 
 /// A listener: its name, upper case, and its address.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Listener {
-    pub(crate) name: String,
-    pub(crate) address: Address,
+pub struct Listener {
+    /// In upper case.
+    pub name: String,
+    /// Where it listens.
+    pub address: Address,
 }
 
 /// Whether only this machine can reach a host.
-pub(crate) fn is_local(host: &str) -> bool {
+pub fn is_local(host: &str) -> bool {
     host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 

@@ -61,7 +61,7 @@ pub(crate) fn user_credential(
 
 /// A user that a new cluster begins with.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct FirstUser {
+pub struct FirstUser {
     name: String,
     password: String,
     mechanisms: Vec<ScramMechanism>,
@@ -77,7 +77,7 @@ impl std::fmt::Debug for FirstUser {
 impl FirstUser {
     /// Reads `NAME:PASSWORD`, for both mechanisms, or as Kafka's format tool has it
     /// `SCRAM-SHA-256=[name=NAME,password=PASSWORD,iterations=8192]`.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, String> {
         const FORM: &str = "use NAME:PASSWORD, or SCRAM-SHA-256=[name=NAME,password=PASSWORD]";
         let inner =
             text.split_once("=[").and_then(|(mechanism, rest)| Some((mechanism, rest.strip_suffix(']')?)));
@@ -118,7 +118,7 @@ impl FirstUser {
     }
 
     /// What the metadata begins with.
-    pub(crate) fn records(&self) -> Vec<MetadataRecord> {
+    pub fn records(&self) -> Vec<MetadataRecord> {
         let record = |mechanism: &ScramMechanism| {
             let credential = credential(*mechanism, &self.password, self.iterations)?;
             let record = Record::ScramCredential(ScramCredentialRecord {

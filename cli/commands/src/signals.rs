@@ -5,14 +5,14 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// The wish that the process ends.
 #[derive(Debug)]
-pub(crate) struct Stop {
+pub struct Stop {
     interrupt: Signal,
     terminate: Signal,
 }
 
 impl Stop {
     /// From now on the signals do not end the process by themselves.
-    pub(crate) fn new() -> anyhow::Result<Self> {
+    pub fn new() -> anyhow::Result<Self> {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt()).context("cannot watch for SIGINT")?,
             terminate: signal(SignalKind::terminate()).context("cannot watch for SIGTERM")?,
@@ -20,8 +20,8 @@ impl Stop {
     }
 
     /// Treats the end of standard input as SIGTERM. A pipe ends even if the process at its other end is killed.
-    #[expect(clippy::unused_self, reason = "without a Stop, the signal would end the process at once")]
-    pub(crate) fn watch_stdin(&self) -> anyhow::Result<()> {
+    /// This takes `self`, because without a `Stop` the signal would end the process at once.
+    pub fn watch_stdin(&self) -> anyhow::Result<()> {
         // Nothing can interrupt the read, so nobody joins this thread. As a task, it would keep the runtime from shutting down.
         let watch = || {
             drop(std::io::copy(&mut std::io::stdin(), &mut std::io::sink()));
@@ -35,7 +35,7 @@ impl Stop {
     }
 
     /// Waits for one of the signals.
-    pub(crate) async fn wait(&mut self) {
+    pub async fn wait(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}
             _ = self.terminate.recv() => {}

@@ -30,7 +30,7 @@ use crate::failure::{Failure, Silent};
 use crate::output::Output;
 use crate::parse;
 use crate::profile::Session;
-use crate::server::signals::Stop;
+use crate::signals::Stop;
 
 /// How long a run writes when nobody says.
 const DURATION_DEFAULT: Duration = Duration::from_secs(60);

@@ -14,14 +14,15 @@ const ENTER_BY_OTHERS: u32 = 0o001;
 
 /// A file that contains keys or passwords.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct SecretFile {
+pub struct SecretFile {
     /// The property or option that names it.
     pub(crate) named_by: String,
-    pub(crate) path: PathBuf,
+    /// Where it is.
+    pub path: PathBuf,
     /// As the file system has it.
     pub(crate) mode: u32,
     /// Every user of the machine can read it.
-    pub(crate) is_exposed: bool,
+    pub is_exposed: bool,
 }
 
 impl SecretFile {
@@ -36,18 +37,18 @@ impl SecretFile {
     }
 
     /// What is wrong with an exposed file.
-    pub(crate) fn problem(&self) -> String {
+    pub fn problem(&self) -> String {
         format!("every user on this machine can read {} (mode {:o})", self.path.display(), self.mode & 0o777)
     }
 
     /// The command that protects the file.
-    pub(crate) fn mend(&self) -> String {
+    pub fn mend(&self) -> String {
         format!("chmod 640 {}", self.path.display())
     }
 }
 
 /// The property file, if it contains secrets, and the files with secrets that the properties name.
-pub(crate) fn secret_files(config: Option<&Path>, all: &BTreeMap<String, String>) -> Vec<SecretFile> {
+pub fn secret_files(config: Option<&Path>, all: &BTreeMap<String, String>) -> Vec<SecretFile> {
     let config = config.filter(|path| fs::read_to_string(path).is_ok_and(|text| has_secrets(&text)));
     let named = all.iter().filter(|(name, path)| {
         let is_secret = name.ends_with("ssl.keystore.location") || *name == "ottla.cluster.secret.file";

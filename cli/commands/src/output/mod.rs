@@ -11,7 +11,7 @@ use serde::Serialize;
 
 /// `--output`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Format {
+pub enum Format {
     /// Human-readable table.
     #[default]
     Table,
@@ -26,20 +26,16 @@ pub(crate) enum Format {
 
 /// Where the results of a command go.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Output {
+pub struct Output {
     /// How they are shown.
-    pub(crate) format: Format,
+    pub format: Format,
     /// No word about what went well.
     pub(crate) quiet: bool,
 }
 
 impl Output {
     /// A result that was asked for.
-    pub(crate) fn show<T: Serialize>(
-        self,
-        document: &T,
-        table: impl FnOnce(&T) -> String,
-    ) -> anyhow::Result<()> {
+    pub fn show<T: Serialize>(self, document: &T, table: impl FnOnce(&T) -> String) -> anyhow::Result<()> {
         let text = match self.format {
             Format::Table | Format::Markdown => {
                 visible(&table(document), |character| character == '\n').into_owned()
@@ -51,11 +47,7 @@ impl Output {
     }
 
     /// Word of a change that was made: in a table nothing but a sentence, and nothing at all when quiet.
-    pub(crate) fn done<T: Serialize>(
-        self,
-        document: &T,
-        sentence: impl FnOnce(&T) -> String,
-    ) -> anyhow::Result<()> {
+    pub fn done<T: Serialize>(self, document: &T, sentence: impl FnOnce(&T) -> String) -> anyhow::Result<()> {
         if self.quiet && matches!(self.format, Format::Table | Format::Markdown) {
             return Ok(());
         }
@@ -69,7 +61,7 @@ impl Output {
 }
 
 /// Writes text and the line's end that it may lack to stdout.
-pub(crate) fn print(text: &str) -> anyhow::Result<()> {
+pub fn print(text: &str) -> anyhow::Result<()> {
     let mut out = io::stdout().lock();
     out.write_all(text.as_bytes())?;
     if !text.is_empty() && !text.ends_with('\n') {
@@ -86,7 +78,7 @@ pub(crate) fn yaml(value: &serde_json::Value) -> String {
 
 /// Text with its control characters written out, as `\u{1b}`, except those that are `allowed`. Clients choose the names of groups, members
 /// and transactions: these characters could hide lines in a terminal or in the log, forge others, or fill the clipboard.
-pub(crate) fn visible(text: &str, allowed: impl Fn(char) -> bool) -> Cow<'_, str> {
+pub fn visible(text: &str, allowed: impl Fn(char) -> bool) -> Cow<'_, str> {
     let is_harmless = |character: char| !character.is_control() || allowed(character);
     if text.chars().all(is_harmless) {
         return Cow::Borrowed(text);
@@ -103,7 +95,7 @@ pub(crate) fn visible(text: &str, allowed: impl Fn(char) -> bool) -> Cow<'_, str
 }
 
 /// Columns under headings, no lines drawn, nothing behind the last word of a line.
-pub(crate) fn table(headings: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+pub fn table(headings: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
     table.set_header(headings);
@@ -117,7 +109,7 @@ pub(crate) fn table(headings: &[&str], rows: impl IntoIterator<Item = Vec<String
 }
 
 /// Each with its end.
-pub(crate) fn lines(lines: impl IntoIterator<Item = String>) -> String {
+pub fn lines(lines: impl IntoIterator<Item = String>) -> String {
     let mut text = String::new();
     for line in lines {
         text.push_str(&line);
@@ -148,7 +140,7 @@ pub(crate) fn optional<T: ToString>(value: Option<&T>) -> String {
 }
 
 /// Bytes as people read them.
-pub(crate) fn bytes(count: impl Into<i128>) -> String {
+pub fn bytes(count: impl Into<i128>) -> String {
     const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];
     let count = count.into();
     if count < 1024 {
@@ -167,7 +159,7 @@ pub(crate) fn bytes(count: impl Into<i128>) -> String {
 }
 
 /// `1 record`, `2 records`.
-pub(crate) fn counted(count: usize, what: &str) -> String {
+pub fn counted(count: usize, what: &str) -> String {
     format!("{count} {what}{}", if count == 1 { "" } else { "s" })
 }
 
