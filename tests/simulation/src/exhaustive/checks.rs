@@ -1,53 +1,101 @@
 //! The checks for every state. The numbers are those of the reliability rules: I20, I38 to I46.
 
+use std::collections::BTreeMap;
+use std::hash::{Hash, Hasher};
+
+use ottla_metadata::image::MetadataImage;
 use ottla_replica::AckState;
 
-use super::world::{BROKERS, World, at};
+use super::world::{BROKERS, Broker, at};
+use crate::fault::Fault;
 use crate::metadata;
 
 /// So many processes must have ended without a word before loss is what is promised.
 const UNCLEAN_STOPS_MIN: u8 = 2;
 
-impl World {
-    /// The first rule that is broken.
-    pub(super) fn check(&mut self) -> Result<(), String> {
-        self.check_image()?;
-        self.check_watermarks()?;
-        self.check_promise();
+/// Remembers what the cluster has promised so far, and compares each state with it.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Checker {
+    /// Records that were acknowledged: offset to value.
+    acknowledged: BTreeMap<i64, u8>,
+    /// What has been below a high watermark, from offset 0 on.
+    committed: Vec<u8>,
+    /// By leader epoch: the highest end that the leader told who asked for it.
+    told: BTreeMap<i32, i64>,
+    /// Whether it is a fault that a fenced broker acts as a leader (I44).
+    pub(super) leases_count: bool,
+    /// `flush.messages=1`: what counts is on disk.
+    synced_only: bool,
+    /// Processes that ended without a marker, and how many of them lost data.
+    unclean: (u8, u8),
+    promised_loss: bool,
+}
+
+/// I20: the leader is in the ISR, the ISR is among the replicas, nobody is in sync and eligible at once.
+fn check_image(image: &MetadataImage) -> Result<(), String> {
+    let Some(partition) = metadata::partition(image, 0) else {
+        return Err("the partition is gone".to_owned());
+    };
+    let leads_in_sync = partition.leader.is_none_or(|leader| partition.isr.contains(&leader));
+    let is_eligible = |id| partition.eligible_leader_replicas.contains(id);
+    let is_sound = leads_in_sync
+        && !partition.isr.is_empty()
+        && partition.isr.iter().all(|id| partition.replicas.contains(id) && !is_eligible(id));
+    if is_sound { Ok(()) } else { Err(format!("I20: {partition:?}")) }
+}
+
+impl Checker {
+    pub(super) fn new(synced_only: bool) -> Self {
+        Self { leases_count: true, synced_only, ..Self::default() }
+    }
+
+    /// A process has ended without a marker.
+    pub(super) fn note_unclean_stop(&mut self, has_lost_data: bool) {
+        self.unclean = (self.unclean.0 + 1, self.unclean.1 + u8::from(has_lost_data));
+    }
+
+    /// More disks have lost data than the promise covers: nothing that follows can be judged.
+    pub(super) fn is_promised_loss(&self) -> bool {
+        self.promised_loss
+    }
+
+    /// Adds all that matters for what may follow.
+    pub(super) fn hash_into(&self, hasher: &mut impl Hasher) {
+        (self.unclean, &self.acknowledged, &self.committed, &self.told).hash(hasher);
+    }
+
+    /// The first rule that is broken. `image` is the latest one. Takes the answers that clients wait for.
+    pub(super) fn check(
+        &mut self,
+        image: &MetadataImage,
+        brokers: &mut [Broker],
+        now_ms: u64,
+        fault: Fault,
+    ) -> Result<(), String> {
+        check_image(image)?;
+        self.check_watermarks(image, brokers)?;
+        self.check_promise(image, brokers);
         if self.promised_loss {
             return Ok(());
         }
-        self.check_acknowledgements()?;
-        self.check_leaders()?;
-        self.check_told()
-    }
-
-    /// I20: the leader is in the ISR, the ISR is among the replicas, nobody is in sync and eligible at once.
-    fn check_image(&self) -> Result<(), String> {
-        let Some(partition) = metadata::partition(self.latest(), 0) else {
-            return Err("the partition is gone".to_owned());
-        };
-        let leads_in_sync = partition.leader.is_none_or(|leader| partition.isr.contains(&leader));
-        let is_eligible = |id| partition.eligible_leader_replicas.contains(id);
-        let is_sound = leads_in_sync
-            && !partition.isr.is_empty()
-            && partition.isr.iter().all(|id| partition.replicas.contains(id) && !is_eligible(id));
-        if is_sound { Ok(()) } else { Err(format!("I20: {partition:?}")) }
+        self.check_acknowledgements(image, brokers, now_ms, fault)?;
+        self.check_leaders(image, brokers)?;
+        self.check_told(brokers)
     }
 
     /// I44: whether this broker must neither move a watermark nor acknowledge.
-    fn is_deposed(&self, id: i32) -> bool {
-        self.leases_count && metadata::is_fenced(self.latest(), id)
+    fn is_deposed(&self, image: &MetadataImage, id: i32) -> bool {
+        self.leases_count && metadata::is_fenced(image, id)
     }
 
     /// I41, I42, I50: what lies below any high watermark is the same everywhere, for ever. I44: only who has a lease commits.
-    fn check_watermarks(&mut self) -> Result<(), String> {
+    fn check_watermarks(&mut self, image: &MetadataImage, brokers: &[Broker]) -> Result<(), String> {
         // Leaders first: a follower may have been told in this very event.
         let mut order = BROKERS;
-        order.sort_by_key(|id| !self.brokers[at(*id)].replica.machine.is_leader());
+        order.sort_by_key(|id| !brokers[at(*id)].replica.machine.is_leader());
         for id in order {
-            let is_deposed = self.is_deposed(id);
-            let broker = &self.brokers[at(id)];
+            let is_deposed = self.is_deposed(image, id);
+            let broker = &brokers[at(id)];
             if !broker.is_running {
                 continue;
             }
@@ -82,22 +130,27 @@ impl World {
 
     /// Loss is promised when two processes ended without a word, one of them lost data, and none of those who may be
     /// elected has all that is committed. With `flush.messages=1` it never is.
-    fn check_promise(&mut self) {
+    fn check_promise(&mut self, image: &MetadataImage, brokers: &[Broker]) {
         let (stops, losses) = self.unclean;
         if self.synced_only || losses == 0 || stops < UNCLEAN_STOPS_MIN {
             return;
         }
-        let Some(partition) = metadata::partition(self.latest(), 0) else { return };
+        let Some(partition) = metadata::partition(image, 0) else { return };
         let mut electable = partition.isr.iter().chain(&partition.eligible_leader_replicas);
-        self.promised_loss = !electable.any(|id| self.brokers[at(id.0)].replica.holds(&self.committed));
+        self.promised_loss = !electable.any(|id| brokers[at(id.0)].replica.holds(&self.committed));
     }
 
     /// I38: what is acknowledged is committed, and nothing else was acknowledged there. I44: not by who is fenced.
-    fn check_acknowledgements(&mut self) -> Result<(), String> {
+    fn check_acknowledgements(
+        &mut self,
+        image: &MetadataImage,
+        brokers: &mut [Broker],
+        now_ms: u64,
+        fault: Fault,
+    ) -> Result<(), String> {
         for id in BROKERS {
-            let now = self.now(id);
-            let fault = self.fault;
-            let broker = &mut self.brokers[at(id)];
+            let broker = &mut brokers[at(id)];
+            let now = broker.now(now_ms);
             let waiting = std::mem::take(&mut broker.waiting);
             let mut done = Vec::new();
             for (offset, epoch, value) in waiting {
@@ -107,7 +160,7 @@ impl World {
                     AckState::NotEnoughReplicasAfterAppend | AckState::NoLongerLeader => {}
                 }
             }
-            if !done.is_empty() && self.is_deposed(id) {
+            if !done.is_empty() && self.is_deposed(image, id) {
                 return Err(format!("I44: broker {id} is fenced and acknowledges {done:?}"));
             }
             for (offset, value) in done {
@@ -126,11 +179,11 @@ impl World {
     }
 
     /// I39, I21: who leads by the latest image, and knows it, has all that is committed. I1: one leader an epoch.
-    fn check_leaders(&self) -> Result<(), String> {
-        let Some(latest) = metadata::partition(self.latest(), 0) else { return Ok(()) };
+    fn check_leaders(&self, image: &MetadataImage, brokers: &[Broker]) -> Result<(), String> {
+        let Some(latest) = metadata::partition(image, 0) else { return Ok(()) };
         let mut epochs = Vec::new();
         for id in BROKERS {
-            let broker = &self.brokers[at(id)];
+            let broker = &brokers[at(id)];
             let machine = &broker.replica.machine;
             if !broker.is_running || !machine.is_leader() {
                 continue;
@@ -154,9 +207,9 @@ impl World {
     }
 
     /// I40: who asks for the end is never told one before an end that a leader told in an earlier epoch.
-    fn check_told(&mut self) -> Result<(), String> {
+    fn check_told(&mut self, brokers: &[Broker]) -> Result<(), String> {
         for id in BROKERS {
-            let broker = &self.brokers[at(id)];
+            let broker = &brokers[at(id)];
             if !broker.is_serving {
                 continue;
             }
@@ -173,15 +226,15 @@ impl World {
     }
 
     /// After healing: all in sync, all the same, all committed, nothing acknowledged is missing.
-    pub(super) fn check_healed(&self) -> Result<(), String> {
-        let Some(partition) = metadata::partition(self.latest(), 0) else { return Ok(()) };
+    pub(super) fn check_healed(&self, image: &MetadataImage, brokers: &[Broker]) -> Result<(), String> {
+        let Some(partition) = metadata::partition(image, 0) else { return Ok(()) };
         let Some(leader) = partition.leader else { return Err(format!("no leader: {partition:?}")) };
         if partition.isr.len() < BROKERS.len() {
             return Err(format!("not all are in sync: {partition:?}"));
         }
-        let leader = &self.brokers[at(leader.0)].replica;
+        let leader = &brokers[at(leader.0)].replica;
         for id in BROKERS {
-            let replica = &self.brokers[at(id)].replica;
+            let replica = &brokers[at(id)].replica;
             let (log, end) = (&replica.log, leader.log.end());
             if log.slice(0, log.end()) != leader.log.slice(0, end) {
                 return Err(format!("I42: broker {id} has {log:?}, its leader {:?}", leader.log));

@@ -181,12 +181,12 @@ impl World {
             }
             Event::Kill(id) => {
                 self.budget.kills -= 1;
-                self.unclean.0 += 1;
+                self.checker.note_unclean_stop(false);
                 self.stop(*id, 0);
             }
             Event::PowerLoss(id, keep) => {
                 self.budget.power_losses -= 1;
-                self.unclean = (self.unclean.0 + 1, self.unclean.1 + 1);
+                self.checker.note_unclean_stop(true);
                 self.broker(*id).replica.log.truncate_to(*keep);
                 self.stop(*id, 0);
             }
@@ -378,12 +378,12 @@ impl World {
             world.now_ms += ROUND_MS;
             for id in BROKERS {
                 world.heal_broker(id)?;
-                if world.is_promised_loss() {
+                if world.checker.is_promised_loss() {
                     return Ok(());
                 }
             }
         }
-        world.check_healed()
+        world.checker.check_healed(world.latest(), &world.brokers)
     }
 
     fn heal_broker(&mut self, id: i32) -> Result<(), String> {

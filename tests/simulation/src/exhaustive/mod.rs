@@ -74,7 +74,7 @@ pub fn explore(scenario: &Scenario, fault: Fault, states_max: usize) -> Explored
 /// as a leader, or only what comes of it.
 pub fn explore_behind(history: &History, fault: Fault, leases_count: bool, states_max: usize) -> Explored {
     let mut start = World::new(&history.scenario, fault);
-    start.leases_count = leases_count;
+    start.checker.leases_count = leases_count;
     start.allow_all();
     if let (Err(problem), _) = start.follow(&history.beginning) {
         let way = history.beginning.iter().map(|step| format!("{step:?}")).collect();
@@ -131,7 +131,7 @@ fn explore_from(start: World, scenario: &Scenario, states_max: usize) -> Explore
                 found.violation = Some((problem, way(&trail, trail.len() - 1)));
                 return found;
             }
-            if next.is_promised_loss() {
+            if next.checker.is_promised_loss() {
                 found.promised_losses += 1;
                 continue;
             }

@@ -44,12 +44,61 @@ pub enum Step {
     Lag,
 }
 
+impl Step {
+    /// The events that this step stands for, as far as they can happen now.
+    fn events_in(self, world: &World) -> Vec<Event> {
+        let event = match self {
+            Self::Apply(id) => {
+                let index = usize::try_from(id - 1).unwrap_or(0);
+                let behind = world.images.len() - 1 - world.brokers[index].applied;
+                let count = if world.brokers[index].is_running { behind } else { 0 };
+                return vec![Event::ApplyNext(id); count];
+            }
+            Self::DeliverFetch(id) => {
+                let is_it = |message: &&Message| matches!(message, Message::LateFetch { request, .. } if request.broker == id);
+                return delivery(world, is_it);
+            }
+            Self::DeliverProposal => {
+                return delivery(world, |message| {
+                    matches!(message, Message::Propose { is_awaited: true, .. })
+                });
+            }
+            Self::DeliverLateProposal => {
+                return delivery(world, |message| {
+                    matches!(message, Message::Propose { is_awaited: false, .. })
+                });
+            }
+            Self::DeliverAnswer => {
+                return delivery(world, |message| matches!(message, Message::Proposed { .. }));
+            }
+            Self::Append(id) => Event::Append(id),
+            Self::Fetch(id) => Event::Fetch(id),
+            Self::FetchLate(id) => Event::FetchLate(id),
+            Self::BreakProposal(id) => Event::BreakProposal(id),
+            Self::Tick(id) => Event::Tick(id),
+            Self::Heartbeat(id) => Event::Heartbeat(id),
+            Self::LeaseEnds(id) => Event::LeaseEnds(id),
+            Self::Fence(id) => Event::Fence(id),
+            Self::Kill(id) => Event::Kill(id),
+            Self::PowerLoss(id, keep) => Event::PowerLoss(id, keep),
+            Self::Restart(id) => Event::Restart(id),
+            Self::Rebalance => Event::Rebalance,
+            Self::Lag => Event::LagPasses,
+        };
+        if world.events().contains(&event) { vec![event] } else { Vec::new() }
+    }
+}
+
+fn delivery(world: &World, is_it: impl FnMut(&&Message) -> bool) -> Vec<Event> {
+    world.network.iter().find(is_it).map(|message| Event::Deliver(message.clone())).into_iter().collect()
+}
+
 impl World {
     /// Follows a script, checking as it goes: the first broken rule, and the steps that could not happen.
     pub(super) fn follow(&mut self, script: &[Step]) -> (Result<(), String>, Vec<Step>) {
         let mut left_out = Vec::new();
         for step in script {
-            let events = self.events_of(*step);
+            let events = step.events_in(self);
             if events.is_empty() {
                 left_out.push(*step);
             }
@@ -61,49 +110,5 @@ impl World {
             }
         }
         (Ok(()), left_out)
-    }
-
-    /// The events that a step stands for, as far as they can happen now.
-    fn events_of(&self, step: Step) -> Vec<Event> {
-        let event = match step {
-            Step::Apply(id) => {
-                let index = usize::try_from(id - 1).unwrap_or(0);
-                let behind = self.images.len() - 1 - self.brokers[index].applied;
-                let count = if self.brokers[index].is_running { behind } else { 0 };
-                return vec![Event::ApplyNext(id); count];
-            }
-            Step::DeliverFetch(id) => {
-                let is_it = |message: &&Message| matches!(message, Message::LateFetch { request, .. } if request.broker == id);
-                return self.delivery(is_it);
-            }
-            Step::DeliverProposal => {
-                return self.delivery(|message| matches!(message, Message::Propose { is_awaited: true, .. }));
-            }
-            Step::DeliverLateProposal => {
-                return self
-                    .delivery(|message| matches!(message, Message::Propose { is_awaited: false, .. }));
-            }
-            Step::DeliverAnswer => {
-                return self.delivery(|message| matches!(message, Message::Proposed { .. }));
-            }
-            Step::Append(id) => Event::Append(id),
-            Step::Fetch(id) => Event::Fetch(id),
-            Step::FetchLate(id) => Event::FetchLate(id),
-            Step::BreakProposal(id) => Event::BreakProposal(id),
-            Step::Tick(id) => Event::Tick(id),
-            Step::Heartbeat(id) => Event::Heartbeat(id),
-            Step::LeaseEnds(id) => Event::LeaseEnds(id),
-            Step::Fence(id) => Event::Fence(id),
-            Step::Kill(id) => Event::Kill(id),
-            Step::PowerLoss(id, keep) => Event::PowerLoss(id, keep),
-            Step::Restart(id) => Event::Restart(id),
-            Step::Rebalance => Event::Rebalance,
-            Step::Lag => Event::LagPasses,
-        };
-        if self.events().contains(&event) { vec![event] } else { Vec::new() }
-    }
-
-    fn delivery(&self, is_it: impl FnMut(&&Message) -> bool) -> Vec<Event> {
-        self.network.iter().find(is_it).map(|message| Event::Deliver(message.clone())).into_iter().collect()
     }
 }

@@ -1,12 +1,12 @@
 //! The state of the small cluster.
 
-use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use ottla_metadata::image::MetadataImage;
 use ottla_replica::{Effect, Effects, IsrAnswer, IsrState, MachineOptions, Now};
 
+use super::checks::Checker;
 use crate::fault::Fault;
 use crate::log::ReplicaLog;
 use crate::metadata::{self, Controller, Proposal};
@@ -135,6 +135,13 @@ pub(super) struct Broker {
     pub(super) waiting: Vec<(i64, i32, u8)>,
 }
 
+impl Broker {
+    /// A lease holds until an event ends it.
+    pub(super) fn now(&self, ms: u64) -> Now {
+        Now { ms, lease_until_ms: if self.has_lease { u64::MAX } else { 0 } }
+    }
+}
+
 /// A message on its way.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) enum Message {
@@ -196,21 +203,10 @@ pub struct World {
     pub(super) images: Vec<Arc<MetadataImage>>,
     pub(super) brokers: [Broker; 3],
     pub(super) network: Vec<Message>,
-    /// Records that were acknowledged: offset to value.
-    pub(super) acknowledged: BTreeMap<i64, u8>,
-    /// What has been below a high watermark, from offset 0 on.
-    pub(super) committed: Vec<u8>,
-    /// Whether it is a fault that a fenced broker acts as a leader (I44).
-    pub(super) leases_count: bool,
-    /// By leader epoch: the highest end that the leader told who asked for it.
-    pub(super) told: BTreeMap<i32, i64>,
     pub(super) old_images: bool,
     /// `flush.messages=1`: what counts is on disk.
     pub(super) synced_only: bool,
-    /// Processes that ended without a marker, and how many of them lost data.
-    pub(super) unclean: (u8, u8),
-    /// More disks lost data than the promise covers.
-    pub(super) promised_loss: bool,
+    pub(super) checker: Checker,
     /// The value of the next record.
     pub(super) next_value: u8,
 }
@@ -252,14 +248,9 @@ impl World {
             images: vec![image],
             brokers,
             network: Vec::new(),
-            acknowledged: BTreeMap::new(),
-            committed: Vec::new(),
-            leases_count: true,
-            told: BTreeMap::new(),
             old_images: scenario.old_images,
             synced_only: scenario.synced_only,
-            unclean: (0, 0),
-            promised_loss: false,
+            checker: Checker::new(scenario.synced_only),
             next_value: 0,
         };
         for id in BROKERS {
@@ -287,8 +278,7 @@ impl World {
     }
 
     pub(super) fn now(&self, id: i32) -> Now {
-        let lease_until_ms = if self.brokers[at(id)].has_lease { u64::MAX } else { 0 };
-        Now { ms: self.now_ms, lease_until_ms }
+        self.brokers[at(id)].now(self.now_ms)
     }
 
     /// The broker applies that image: what `ReplicaManager::apply_image` does.
@@ -379,16 +369,17 @@ impl World {
         self.network.retain(|message| !matches!(message, Message::Proposed { to, .. } if *to == id));
     }
 
-    /// More disks have lost data than the promise covers: nothing that follows can be judged.
-    pub(super) fn is_promised_loss(&self) -> bool {
-        self.promised_loss
+    /// The first rule that is broken.
+    pub(super) fn check(&mut self) -> Result<(), String> {
+        let image = Arc::clone(self.latest());
+        self.checker.check(&image, &mut self.brokers, self.now_ms, self.fault)
     }
 
     /// A hash of all that matters for what may follow.
     pub(super) fn key(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
-        (self.now_ms, self.unclean, &self.budget, &self.acknowledged, &self.committed, &self.told)
-            .hash(&mut hasher);
+        (self.now_ms, &self.budget).hash(&mut hasher);
+        self.checker.hash_into(&mut hasher);
         let images = &self.images;
         for image in images {
             metadata::partition(image, 0).hash(&mut hasher);
