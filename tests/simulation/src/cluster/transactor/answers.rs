@@ -1,7 +1,7 @@
 //! How a process handles an answer.
 
 use ottla_coordinator::transaction::{ProducerReply, Reply};
-use ottla_verify::{Event, Outcome};
+use ottla_verify::Event;
 use ottla_wire::error_code::ErrorCode;
 
 use super::{PAUSE_US, Phase, TRANSACTORS, TransactorOutbox, TransactorTimer, Transactors};
@@ -49,25 +49,16 @@ impl Transactors {
         }
     }
 
-    /// The answer to a record is lost, and its client takes it for unsent: it aborts, and gives the sequence to the next record.
-    fn forget_record(&mut self, now_us: u64, at: usize, out: &mut TransactorOutbox) {
-        self.give_up_record(now_us, at);
-        let process = &mut self.processes[at];
-        if let Some(transaction) = &mut process.transaction {
-            transaction.left.clear();
-            transaction.wants_commit = false;
-            process.phase = Phase::Ending;
-        }
-        out.timers.push((PAUSE_US.0, TransactorTimer::Act(at)));
-    }
-
     fn produced(&mut self, now_us: u64, at: usize, result: Result<i64, Problem>, out: &mut TransactorOutbox) {
         if self.processes[at].is_dead {
             return;
         }
         let forgotten = self.settings.forgotten;
         match result {
-            Ok(_) if forgotten > 0 && self.random.chance(forgotten) => self.forget_record(now_us, at, out),
+            Ok(_) if forgotten > 0 && self.random.chance(forgotten) => {
+                self.processes[at].forget_record(now_us, &mut self.history);
+                out.timers.push((PAUSE_US.0, TransactorTimer::Act(at)));
+            }
             Ok(offset) => {
                 let process = &mut self.processes[at];
                 process.failures = 0;
@@ -84,8 +75,8 @@ impl Transactors {
             Err(Problem::Fenced) => self.replaced(now_us, at, ErrorCode::ProducerFenced, out),
             Err(problem @ (Problem::NotInTransaction | Problem::OutOfOrder)) => {
                 self.processes[at].needs_epoch |= problem == Problem::OutOfOrder;
-                self.give_up_record(now_us, at);
-                self.abort(at);
+                self.processes[at].give_up_record(now_us, &mut self.history);
+                self.processes[at].abort();
                 out.timers.push((PAUSE_US.0, TransactorTimer::Act(at)));
             }
             Err(Problem::NotLeader | Problem::NotEnoughReplicas | Problem::Unknown | Problem::Concurrent) => {
@@ -126,24 +117,9 @@ impl Transactors {
         if reply.error != ErrorCode::None {
             return self.refused(now_us, at, reply.error, out);
         }
-        let version_2 = self.settings.is_version_2;
-        let process = &mut self.processes[at];
-        let Some(transaction) = process.transaction.take() else { return };
-        process.failures = 0;
-        let outcome = if transaction.wants_commit { Outcome::Committed } else { Outcome::Aborted };
-        self.history.push(Event::Ended { t: now_us, x: transaction.number, outcome });
-        if version_2 {
-            process.producer = (reply.producer_id, reply.producer_epoch);
-            process.sequences.clear();
-        }
-        // Without an epoch for each transaction whatever may still be on its way must be kept out of the next one.
-        let is_open_ended = transaction.is_unresolved || transaction.ends_asked > 1 || process.needs_epoch;
-        process.offset = transaction.wants_commit.then_some(transaction.next_offset);
-        process.phase = match (!version_2 && is_open_ended, self.copying.is_some(), process.offset) {
-            (true, ..) => Phase::Initialising,
-            (false, true, None) => Phase::Locating,
-            _ => Phase::Idle,
-        };
+        let next = self.settings.is_version_2.then_some((reply.producer_id, reply.producer_epoch));
+        let Some(ended) = self.processes[at].ended(now_us, next, self.copying.is_some()) else { return };
+        self.history.push(ended);
         let pause = self.think_us();
         out.timers.push((pause, TransactorTimer::Act(at)));
     }

@@ -5,10 +5,8 @@ use std::collections::{BTreeSet, VecDeque};
 
 use ottla_wire::error_code::ErrorCode;
 
-use super::{
-    PAUSE_US, Phase, REQUEST_TIMEOUT_US, THINK_US, Transaction, TransactorOutbox, TransactorTimer,
-    Transactors,
-};
+use super::process::Transaction;
+use super::{PAUSE_US, Phase, REQUEST_TIMEOUT_US, THINK_US, TransactorOutbox, TransactorTimer, Transactors};
 use crate::cluster::message::{Message, Question, ReadAnswer};
 use crate::cluster::plan::Plan;
 
@@ -139,18 +137,9 @@ impl Transactors {
             .iter()
             .map(|entry| (source, entry.payload.writer, entry.payload.number))
             .collect();
-        let transaction = Transaction {
-            number: self.number(),
-            left: sources.iter().map(|_| target).collect(),
-            sources,
-            next_offset: offset + i64::try_from(count).unwrap_or(0),
-            added: BTreeSet::new(),
-            record: None,
-            wants_commit: self.random.chance(850),
-            ends_asked: 0,
-            is_unresolved: false,
-            has_sent: false,
-        };
+        let left = sources.iter().map(|_| target).collect();
+        let transaction = Transaction::new(self.number(), left, self.random.chance(850))
+            .copying(sources, offset + i64::try_from(count).unwrap_or(0));
         (self.processes[at].transaction, self.processes[at].phase) = (Some(transaction), Phase::Writing);
         self.act(now_us, at, out);
     }
@@ -167,7 +156,7 @@ impl Transactors {
         let (group, offset) = (Self::group(process.id), transaction.next_offset);
         let question = Question {
             coordinator: i32::try_from(self.coordinator(process.id)).unwrap_or(0),
-            transactional_id: Self::transactional_id(process.id),
+            transactional_id: process.transactional_id(),
             producer_id: process.producer.0,
             producer_epoch: process.producer.1,
             partition: i32::try_from(offsets_at).unwrap_or(0),
@@ -193,7 +182,7 @@ impl Transactors {
             | ErrorCode::ProducerFenced
             | ErrorCode::InvalidProducerIdMapping => self.replaced(now_us, at, error, out),
             ErrorCode::InvalidTxnState | ErrorCode::TransactionAbortable => {
-                self.abort(at);
+                self.processes[at].abort();
                 out.timers.push((PAUSE_US.0, TransactorTimer::Act(at)));
             }
             _ => {

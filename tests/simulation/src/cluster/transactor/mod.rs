@@ -3,17 +3,15 @@
 
 mod answers;
 mod copying;
+mod process;
 mod steps;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-
 use ottla_coordinator::transaction::TransactionVersion;
-use ottla_verify::{Event, Outcome};
+use ottla_verify::Event;
 use ottla_wire::error_code::ErrorCode;
-use ottla_wire::text::Text;
 
 use self::copying::Copying;
-use super::batch::Batch;
+use self::process::{Phase, Process};
 use super::message::Message;
 use super::network::{CLIENTS, Node};
 use super::plan::{Plan, Transactions};
@@ -31,8 +29,6 @@ const THINK_US: (u64, u64) = (1_000, 60_000);
 const FAILURES_MAX: u32 = 8;
 /// Numbers of sendings and connections, apart from those of other clients.
 const NUMBERS_FROM: u64 = 1 << 40;
-/// The clients' way to say that there is no producer id yet.
-const NONE: (i64, i16) = (-1, -1);
 
 /// Something that a process wants to be reminded of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,71 +48,6 @@ pub struct TransactorOutbox {
     pub sends: Vec<(Node, Node, Message, Option<u64>)>,
     /// Timers.
     pub timers: Vec<(u64, TransactorTimer)>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Phase {
-    /// It needs a producer id, or another epoch.
-    Initialising,
-    /// It asks where its group is.
-    Locating,
-    Idle,
-    /// It reads what is to be copied.
-    Reading,
-    Writing,
-    /// It says how far it has copied.
-    Committing,
-    Ending,
-    /// It is fenced, dead, or done.
-    Over,
-}
-
-#[derive(Debug)]
-struct Record {
-    op: u64,
-    partition: usize,
-    batch: Batch,
-}
-
-#[derive(Debug)]
-struct Transaction {
-    number: u64,
-    /// Partitions of records that are still to be written.
-    left: VecDeque<usize>,
-    /// What they are copies of, in their order: partition, writer, number.
-    sources: VecDeque<(u32, u32, u64)>,
-    /// Where the group is behind them.
-    next_offset: i64,
-    added: BTreeSet<usize>,
-    record: Option<Record>,
-    wants_commit: bool,
-    /// The end was asked for so many times.
-    ends_asked: u32,
-    /// Something was sent whose fate is not known.
-    is_unresolved: bool,
-    /// Records were sent at all.
-    has_sent: bool,
-}
-
-#[derive(Debug)]
-struct Process {
-    /// Which transactional id.
-    id: usize,
-    phase: Phase,
-    producer: (i64, i16),
-    sequences: BTreeMap<usize, i32>,
-    numbers: BTreeMap<usize, u64>,
-    transaction: Option<Transaction>,
-    /// What it has copied to; none: the group knows.
-    offset: Option<i64>,
-    /// It was refused because of a sequence number: it needs an epoch before it can continue.
-    needs_epoch: bool,
-    /// The request that is waited for, and what was asked before counts no more.
-    request: Option<u64>,
-    failures: u32,
-    /// Zombies do nothing until then.
-    paused_until_us: u64,
-    is_dead: bool,
 }
 
 /// All processes.
@@ -210,10 +141,6 @@ impl Transactors {
         self.partitions + id % usize::try_from(self.settings.coordinators).unwrap_or(1).max(1)
     }
 
-    fn transactional_id(id: usize) -> Text {
-        Text::from(["transactor-0", "transactor-1", "transactor-2", "transactor-3"][id % 4])
-    }
-
     fn version(&self) -> TransactionVersion {
         if self.settings.is_version_2 { TransactionVersion::V2 } else { TransactionVersion::V0 }
     }
@@ -228,20 +155,7 @@ impl Transactors {
         match timer {
             TransactorTimer::Succeed(id) => {
                 if !self.is_done(id) {
-                    self.processes.push(Process {
-                        id,
-                        phase: Phase::Initialising,
-                        producer: NONE,
-                        sequences: BTreeMap::new(),
-                        numbers: BTreeMap::new(),
-                        transaction: None,
-                        offset: None,
-                        needs_epoch: false,
-                        request: None,
-                        failures: 0,
-                        paused_until_us: 0,
-                        is_dead: false,
-                    });
+                    self.processes.push(Process::new(id));
                     self.act(now_us, self.processes.len() - 1, out);
                 }
             }
@@ -289,55 +203,18 @@ impl Transactors {
         let can_give_up = matches!(process.phase, Phase::Writing | Phase::Committing);
         if can_give_up && process.failures > FAILURES_MAX {
             if has_record {
-                self.give_up_record(now_us, at);
+                self.processes[at].give_up_record(now_us, &mut self.history);
             }
-            self.abort(at);
+            self.processes[at].abort();
         }
         let pause = self.random.between(PAUSE_US.0, PAUSE_US.1);
         out.timers.push((pause, TransactorTimer::Act(at)));
     }
 
-    fn abort(&mut self, at: usize) {
-        let process = &mut self.processes[at];
-        if let Some(transaction) = &mut process.transaction {
-            transaction.left.clear();
-            (transaction.wants_commit, transaction.is_unresolved) = (false, true);
-            process.phase = Phase::Ending;
-        }
-    }
-
-    fn give_up_record(&mut self, now_us: u64, at: usize) {
-        let transaction = self.processes[at].transaction.as_mut();
-        let record = transaction.and_then(|transaction| transaction.record.take());
-        if let Some(record) = record {
-            self.history.push(Event::Unknown { t: now_us, op: record.op, why: "given up".to_owned() });
-        }
-    }
-
-    /// The process ends in the midst of whatever it did, because of this error or (none) by itself.
-    fn over(&mut self, now_us: u64, at: usize, error: ErrorCode) {
-        self.give_up_record(now_us, at);
-        let process = &mut self.processes[at];
-        process.phase = Phase::Over;
-        let Some(transaction) = process.transaction.take() else { return };
-        // A first request that is refused has committed nothing.
-        let is_definite = matches!(
-            error,
-            ErrorCode::ProducerFenced
-                | ErrorCode::InvalidProducerEpoch
-                | ErrorCode::InvalidTxnState
-                | ErrorCode::InvalidProducerIdMapping
-        );
-        let is_refused = is_definite && transaction.ends_asked == 1;
-        let may_be = transaction.wants_commit && transaction.ends_asked > 0 && !is_refused;
-        let outcome = if may_be { Outcome::Unknown } else { Outcome::Aborted };
-        self.history.push(Event::Ended { t: now_us, x: transaction.number, outcome });
-    }
-
     /// It is replaced, or cannot go on: another process takes its place by and by.
     fn replaced(&mut self, now_us: u64, at: usize, error: ErrorCode, out: &mut TransactorOutbox) {
         self.fenced += 1;
-        self.over(now_us, at, error);
+        self.processes[at].over(now_us, error, &mut self.history);
         let id = self.processes[at].id;
         let is_alone = !self.processes.iter().any(|process| process.id == id && process.phase != Phase::Over);
         if is_alone {

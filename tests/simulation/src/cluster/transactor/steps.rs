@@ -1,17 +1,13 @@
 //! The next step of a process: get a producer id, begin a transaction, write records, end it.
 
-use std::collections::{BTreeSet, VecDeque};
-
 use ottla_coordinator::group::TopicPartition;
 use ottla_coordinator::transaction::{AddPartitions, Command, EndTxn, InitProducerId, TransactionVersion};
 use ottla_verify::{Event, Outcome};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 
-use super::{
-    PAUSE_US, Phase, REQUEST_TIMEOUT_US, Record, Transaction, TransactorOutbox, TransactorTimer, Transactors,
-};
-use crate::cluster::batch::{Batch, Kind};
+use super::process::Transaction;
+use super::{PAUSE_US, Phase, REQUEST_TIMEOUT_US, TransactorOutbox, TransactorTimer, Transactors};
 use crate::cluster::message::Message;
 use crate::metadata::TOPIC;
 
@@ -23,7 +19,7 @@ impl Transactors {
         }
         let process = &self.processes[at];
         let command = Command::InitProducerId(InitProducerId {
-            transactional_id: Self::transactional_id(process.id),
+            transactional_id: process.transactional_id(),
             timeout_ms: self.settings.timeout_ms,
             producer_id: process.producer.0,
             producer_epoch: process.producer.1,
@@ -61,18 +57,7 @@ impl Transactors {
         let count = self.random.between(1, 4);
         let partitions = self.partitions as u64;
         let left = (0..count).map(|_| usize::try_from(self.random.below(partitions)).unwrap_or(0)).collect();
-        let transaction = Transaction {
-            number,
-            left,
-            sources: VecDeque::new(),
-            next_offset: 0,
-            added: BTreeSet::new(),
-            record: None,
-            wants_commit: self.random.chance(700),
-            ends_asked: 0,
-            is_unresolved: false,
-            has_sent: false,
-        };
+        let transaction = Transaction::new(number, left, self.random.chance(700));
         (self.processes[at].transaction, self.processes[at].phase) = (Some(transaction), Phase::Writing);
         self.act(now_us, at, out);
     }
@@ -83,8 +68,8 @@ impl Transactors {
             let id = self.processes[at].id;
             out.timers.push((self.random.between(0, 200_000), TransactorTimer::Succeed(id)));
             if self.random.chance(500) {
-                self.give_up_record(now_us, at);
-                self.over(now_us, at, ErrorCode::None);
+                self.processes[at].give_up_record(now_us, &mut self.history);
+                self.processes[at].over(now_us, ErrorCode::None, &mut self.history);
                 self.processes[at].is_dead = true;
                 return;
             }
@@ -111,7 +96,7 @@ impl Transactors {
     pub(super) fn add(&mut self, at: usize, partition: usize, out: &mut TransactorOutbox) {
         let (process, index) = (&self.processes[at], i32::try_from(partition).unwrap_or(0));
         let command = Command::AddPartitions(AddPartitions {
-            transactional_id: Self::transactional_id(process.id),
+            transactional_id: process.transactional_id(),
             producer_id: process.producer.0,
             producer_epoch: process.producer.1,
             client_version: TransactionVersion::V0,
@@ -123,34 +108,8 @@ impl Transactors {
 
     fn produce(&mut self, now_us: u64, at: usize, partition: usize, out: &mut TransactorOutbox) {
         let (op, request) = (self.number(), self.number());
-        let process = &mut self.processes[at];
-        let Some(transaction) = &mut process.transaction else { return };
-        if transaction.record.is_none() {
-            transaction.left.pop_front();
-            let number = process.numbers.entry(partition).or_insert(0);
-            let batch = Batch {
-                producer_id: process.producer.0,
-                producer_epoch: process.producer.1,
-                sequence: *process.sequences.entry(partition).or_insert(0),
-                writer: u32::try_from(at).unwrap_or(0),
-                number: *number,
-                kind: Kind::Transactional(transaction.number),
-            };
-            self.history.push(Event::Send {
-                t: now_us,
-                op,
-                w: batch.writer,
-                p: u32::try_from(partition).unwrap_or(0),
-                n: *number,
-                c: 1,
-                x: Some(transaction.number),
-                src: transaction.sources.pop_front().map(|(p, w, n)| (p, w, n, 1)).into_iter().collect(),
-            });
-            *number += 1;
-            transaction.has_sent = true;
-            transaction.record = Some(Record { op, partition, batch });
-        }
-        let Some(batch) = transaction.record.as_ref().map(|record| record.batch.clone()) else { return };
+        let writer = u32::try_from(at).unwrap_or(0);
+        let Some(batch) = self.processes[at].record(now_us, op, writer, &mut self.history) else { return };
         let (leader, _) = self.leaders[partition];
         if leader < 0 {
             self.ask_for_leaders(at, out);
@@ -158,7 +117,7 @@ impl Transactors {
         }
         self.processes[at].request = Some(request);
         let coordinator = i32::try_from(self.coordinator(self.processes[at].id)).unwrap_or(0);
-        let id = Self::transactional_id(self.processes[at].id);
+        let id = self.processes[at].transactional_id();
         let produce = Message::Produce {
             // Each request has a connection of its own: what is late of an earlier one may come behind it.
             id: (request, request),
@@ -187,7 +146,7 @@ impl Transactors {
         let commit = transaction.wants_commit;
         self.history.push(Event::End { t: now_us, x: transaction.number, commit });
         let command = Command::EndTxn(EndTxn {
-            transactional_id: Self::transactional_id(process.id),
+            transactional_id: process.transactional_id(),
             producer_id: process.producer.0,
             producer_epoch: process.producer.1,
             commit,
