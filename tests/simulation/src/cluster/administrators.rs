@@ -160,10 +160,10 @@ impl Cluster {
         } else {
             let work = Work::draw(random, brokers);
             if self.trace {
-                eprintln!("{:>10} us  {work:?}", self.now_us);
+                eprintln!("{:>10} us  {work:?}", self.agenda.now_us());
             }
             let mut out = Vec::new();
-            self.quorum.administer(self.now_us, &work, &mut out);
+            self.quorum.administer(self.agenda.now_us(), &work, &mut out);
             self.execute_quorum(out);
         }
         self.schedule(pause, Event::Administrate);
@@ -203,7 +203,7 @@ impl Cluster {
         let problem = stray.map(|stray| format!("I36: broker {id}: {stray}"));
         let problem = problem.or_else(|| self.check_replicas(Some(id)));
         if let Some(problem) = problem {
-            self.problem.get_or_insert(problem);
+            self.judge.problem.get_or_insert(problem);
         }
     }
 

@@ -1,5 +1,6 @@
 //! Delivers messages, timers and committed metadata to nodes, and ends all faults.
 
+use super::ambush::AmbushState;
 use super::broker::{Outbox, Timer};
 use super::client::ClientOutbox;
 use super::message::Message;
@@ -14,29 +15,29 @@ impl Cluster {
         if to >= TRANSACTORS {
             let mut out = TransactorOutbox::default();
             if let Some(transactors) = &mut self.transactors {
-                transactors.receive(self.now_us, to, *message, &mut out);
+                transactors.receive(self.agenda.now_us(), to, *message, &mut out);
             }
             self.execute_transactors(out);
         } else if to == PLACES {
             let mut out = PlacesOutbox::default();
             if let Some(places) = &mut self.places {
-                places.receive(self.now_us, &message, &mut out);
+                places.receive(self.agenda.now_us(), &message, &mut out);
             }
             self.execute_places(out);
         } else if to >= CLIENTS {
             let mut out = ClientOutbox::default();
-            self.clients.receive(self.now_us, to, from, *message, &mut out);
+            self.clients.receive(self.now_us(), to, from, *message, &mut out);
             self.execute_clients(out);
         } else if to >= CONTROLLERS {
             let mut out = Vec::new();
-            self.quorum.receive(self.now_us, to, from, *message, &mut out);
+            self.quorum.receive(self.now_us(), to, from, *message, &mut out);
             self.execute_quorum(out);
         } else if self.brokers[at(to)].is_up && self.brokers[at(to)].incarnation == incarnation {
             if let Some(wait) = self.pause_left(to) {
                 self.schedule(wait, Event::Deliver { from, to, incarnation, message });
                 return;
             }
-            let (now_us, mut out) = (self.now_us, Outbox::default());
+            let (now_us, mut out) = (self.now_us(), Outbox::default());
             self.broker(to).receive(now_us, from, *message, &mut out);
             self.execute_broker(to, out);
             let broker = &self.brokers[at(to)];
@@ -48,7 +49,7 @@ impl Cluster {
 
     fn pause_left(&self, id: i32) -> Option<u64> {
         let until = self.brokers[at(id)].paused_until_us;
-        (until > self.now_us).then(|| until - self.now_us)
+        (until > self.now_us()).then(|| until - self.now_us())
     }
 
     pub(super) fn broker_due(&mut self, id: i32, incarnation: u64, timer: Timer) {
@@ -60,7 +61,7 @@ impl Cluster {
             self.schedule(wait, Event::Broker(id, incarnation, timer));
             return;
         }
-        let (now_us, mut out) = (self.now_us, Outbox::default());
+        let (now_us, mut out) = (self.now_us(), Outbox::default());
         if timer == Timer::Image {
             self.bring_images(id, &mut out);
             let pause = if self.random.chance(20) { 500_000 } else { 50_000 };
@@ -76,7 +77,7 @@ impl Cluster {
 
     /// The stream of committed entries from a controller.
     fn bring_images(&mut self, id: i32, out: &mut Outbox) {
-        if self.ambush.as_ref().is_some_and(|ambush| ambush.is_frozen(id)) {
+        if self.frozen.contains(&id) {
             return;
         }
         let (stream, applied) = (self.brokers[at(id)].stream, self.brokers[at(id)].applied);
@@ -91,7 +92,7 @@ impl Cluster {
         let first = if is_new || known > applied + 20 { known } else { applied + 1 };
         for entry in first..=known {
             let image = self.quorum.entries()[entry].clone();
-            let now_us = self.now_us;
+            let now_us = self.now_us();
             self.broker(id).apply_image(now_us, entry, &image, out);
             self.apply_to_shelf(id, &image, out);
             if !self.brokers[at(id)].is_up {
@@ -104,8 +105,8 @@ impl Cluster {
         self.is_mended = true;
         self.network.heal();
         self.quorum.slow_down(0);
-        if self.ambush.is_some() {
-            self.join_all();
+        if self.plan.ambush.is_some() {
+            AmbushState::join_all(self);
         }
         for id in 1..=self.plan.brokers {
             let broker = self.broker(id);

@@ -106,6 +106,19 @@ impl Network {
         self.blocked.remove(&(from, to));
     }
 
+    /// Nothing passes between a node and these.
+    pub fn separate(&mut self, node: Node, others: &[Node]) {
+        self.blocked.extend(others.iter().flat_map(|other| [(node, *other), (*other, node)]));
+    }
+
+    /// Everything passes again between a node and these.
+    pub fn join(&mut self, node: Node, others: &[Node]) {
+        for other in others {
+            self.unblock(node, *other);
+            self.unblock(*other, node);
+        }
+    }
+
     /// Messages of a node take so many times as long; 1: no longer.
     pub fn slow_down(&mut self, node: Node, factor: u64) {
         self.slow.insert(node, factor);

@@ -3,7 +3,10 @@
 //! whole run; the seed decides delays and clocks.
 
 mod scripts;
+mod trap;
 
+pub(super) use self::trap::Trap;
+use super::broker::Broker;
 use super::message::Message;
 use super::network::{CONTROLLERS, Node};
 use super::{Cluster, Event, at};
@@ -150,10 +153,6 @@ pub(super) struct AmbushState {
     is_prepared: bool,
     next: usize,
     since_us: u64,
-    frozen: Vec<i32>,
-    catching: Option<Caught>,
-    caught: Option<(Node, Node, Message)>,
-    is_caught: bool,
     /// Rounds that came to their end.
     pub(super) sprung: u64,
 }
@@ -161,283 +160,167 @@ pub(super) struct AmbushState {
 impl AmbushState {
     /// `places_at`: the partition of committed offsets.
     pub(super) fn new(ambush: Ambush, places_at: i32) -> Self {
-        Self {
-            ambush,
-            partition: if ambush.is_of_groups() { places_at } else { 0 },
-            is_prepared: false,
-            next: 0,
-            since_us: 0,
-            frozen: Vec::new(),
-            catching: None,
-            caught: None,
-            is_caught: false,
-            sprung: 0,
-        }
-    }
-
-    /// Whether a broker is to hear nothing of the metadata.
-    pub(super) fn is_frozen(&self, broker: i32) -> bool {
-        self.frozen.contains(&broker)
+        let partition = if ambush.is_of_groups() { places_at } else { 0 };
+        Self { ambush, partition, is_prepared: false, next: 0, since_us: 0, sprung: 0 }
     }
 
     fn moves(&self) -> &'static [Move] {
         if self.is_prepared { self.ambush.moves() } else { Ambush::preparation() }
     }
-}
 
-impl Cluster {
-    fn who(&self, who: Who) -> i32 {
-        let partition = self.ambush.as_ref().map_or(0, |ambush| ambush.partition);
-        let place = match who {
-            Who::First => 0,
-            Who::Second => 1,
-            Who::Third => 2,
-        };
-        let replicas = metadata::partition(self.quorum.latest(), partition).map(|found| &found.replicas);
-        replicas.and_then(|replicas| replicas.get(place)).map_or(1, |id| id.0)
-    }
-
-    fn others(&self, id: i32, with_brokers: bool) -> Vec<Node> {
-        let controllers = (0..self.plan.controllers).map(|at| CONTROLLERS + i32::try_from(at).unwrap_or(0));
-        let brokers = (1..=self.plan.brokers).filter(|other| with_brokers && *other != id);
-        brokers.chain(controllers).collect()
-    }
-
-    /// A message on its way: none, if an ambush keeps it.
-    pub(super) fn catch(&mut self, from: Node, to: Node, message: Message) -> Option<Message> {
-        let catching = self.ambush.as_ref().and_then(|ambush| ambush.catching);
-        let is_of_interest =
-            matches!(message, Message::Alter { .. } | Message::Fetch { .. } | Message::WriteMarker { .. });
-        let Some(catching) = catching.filter(|_| is_of_interest) else {
-            return Some(message);
-        };
-        let (first, second, third) = (self.who(Who::First), self.who(Who::Second), self.who(Who::Third));
-        let end_of_first = self.end_of(first);
-        let ambush = self.ambush.as_mut()?;
-        let (is_it, is_kept) = match (&message, catching) {
-            (Message::Alter { proposal, .. }, Caught::Proposal { is_kept }) => {
-                let has_second = proposal.isr.iter().any(|member| member.broker == second);
-                (from == first && proposal.partition == ambush.partition && has_second, is_kept)
-            }
-            (Message::Fetch { partition, request, .. }, Caught::Fetch) => {
-                let is_more = request.offset > end_of_first;
-                (*partition == ambush.partition && from == third && to == second && is_more, false)
-            }
-            (Message::WriteMarker { request, .. }, Caught::Marker) => {
-                (request.partition == ambush.partition, false)
-            }
-            _ => (false, false),
-        };
-        if !is_it {
-            return Some(message);
-        }
-        if !ambush.is_caught {
-            ambush.is_caught = true;
-            ambush.caught = Some((from, to, message.clone()));
-            if !is_kept {
-                ambush.catching = None;
-            }
-        }
-        (!is_kept).then_some(message)
-    }
-
-    fn end_of(&self, id: i32) -> i64 {
-        let partition = self.ambush.as_ref().map_or(0, |ambush| ambush.partition);
-        let replica = self.brokers[at(id)].partitions.get(&partition);
-        replica.map_or(i64::MAX, |partition| partition.replica.log.end())
+    /// The brokers of the partition's replicas, by [`Who`].
+    fn replicas(&self, cluster: &Cluster) -> [i32; 3] {
+        let replicas =
+            metadata::partition(cluster.quorum.latest(), self.partition).map(|found| &found.replicas);
+        [0, 1, 2].map(|place| replicas.and_then(|replicas| replicas.get(place)).map_or(1, |id| id.0))
     }
 
     /// Checks the cluster and continues as far as possible.
-    pub(super) fn go_on_with_ambush(&mut self) {
-        if self.is_mended {
+    pub(super) fn go_on(&mut self, cluster: &mut Cluster) {
+        if cluster.is_mended {
             return;
         }
-        while let Some(next) = self.next_move() {
-            if self.trace && !matches!(next, Move::Wait(_) | Move::Pause(_)) {
-                eprintln!("{:>10} us  ambush: {next:?}", self.now_us);
+        while let Some(next) = self.next_move(cluster.plan.partitions) {
+            let now_us = cluster.now_us();
+            if cluster.trace && !matches!(next, Move::Wait(_) | Move::Pause(_)) {
+                eprintln!("{now_us:>10} us  ambush: {next:?}");
             }
-            let is_done = self.make(next);
-            let now_us = self.now_us;
-            let Some(ambush) = &mut self.ambush else { return };
-            if is_done {
-                ambush.next += 1;
-                ambush.since_us = now_us;
-            } else {
-                if now_us >= ambush.since_us + PATIENCE_US {
-                    self.foil();
+            if !self.make(cluster, next) {
+                if now_us >= self.since_us + PATIENCE_US {
+                    self.foil(cluster);
                 }
                 break;
             }
+            (self.next, self.since_us) = (self.next + 1, now_us);
         }
-        self.schedule(LOOK_US, Event::Ambush);
+        cluster.schedule(LOOK_US, Event::Ambush);
     }
 
-    fn next_move(&mut self) -> Option<Move> {
-        let partitions = self.plan.partitions;
-        let ambush = self.ambush.as_mut()?;
-        if ambush.next == ambush.moves().len() {
-            if ambush.is_prepared {
-                ambush.sprung += 1;
-                self.troubles += 1;
-                if !ambush.ambush.is_of_groups() {
-                    ambush.partition = (ambush.partition + 1) % partitions;
+    fn next_move(&mut self, partitions: i32) -> Option<Move> {
+        if self.next == self.moves().len() {
+            if self.is_prepared {
+                self.sprung += 1;
+                if !self.ambush.is_of_groups() {
+                    self.partition = (self.partition + 1) % partitions;
                 }
             }
-            (ambush.is_prepared, ambush.next) = (!ambush.is_prepared, 0);
+            (self.is_prepared, self.next) = (!self.is_prepared, 0);
         }
-        ambush.moves().get(ambush.next).copied()
+        self.moves().get(self.next).copied()
     }
 
     /// The cluster does not do what the script needs: from the start again.
-    fn foil(&mut self) {
-        if self.trace {
-            eprintln!("{:>10} us  ambush is foiled", self.now_us);
+    fn foil(&mut self, cluster: &mut Cluster) {
+        if cluster.trace {
+            eprintln!("{:>10} us  ambush is foiled", cluster.now_us());
         }
-        self.join_all();
-        let now_us = self.now_us;
-        if let Some(ambush) = &mut self.ambush {
-            (ambush.is_prepared, ambush.next, ambush.since_us) = (false, 0, now_us);
-        }
-    }
-
-    fn cut_off(&mut self, id: i32, with_brokers: bool) {
-        for other in self.others(id, with_brokers) {
-            self.network.block(id, other);
-            self.network.block(other, id);
-        }
+        Self::join_all(cluster);
+        (self.is_prepared, self.next, self.since_us) = (false, 0, cluster.now_us());
     }
 
     /// As if nothing had been laid.
-    pub(super) fn join_all(&mut self) {
-        for id in 1..=self.plan.brokers {
-            self.join(id);
-            if !self.brokers[at(id)].is_up {
-                self.start_broker(id);
+    pub(super) fn join_all(cluster: &mut Cluster) {
+        for id in 1..=cluster.plan.brokers {
+            cluster.network.join(id, &cluster.nodes());
+            if !cluster.brokers[at(id)].is_up {
+                cluster.start_broker(id);
             }
         }
-        if let Some(ambush) = &mut self.ambush {
-            ambush.frozen.clear();
-            (ambush.catching, ambush.caught, ambush.is_caught) = (None, None, false);
-        }
-    }
-
-    fn join(&mut self, id: i32) {
-        for other in self.others(id, true) {
-            self.network.unblock(id, other);
-            self.network.unblock(other, id);
-        }
+        cluster.frozen.clear();
+        cluster.trap = None;
     }
 
     /// Makes a move; false: it is not done yet.
-    fn make(&mut self, next: Move) -> bool {
+    fn make(&self, cluster: &mut Cluster, next: Move) -> bool {
+        let replicas = self.replicas(cluster);
+        let id = |who: Who| replicas[who as usize];
         match next {
-            Move::Isolate(who) => self.cut_off(self.who(who), true),
-            Move::CutFromControllers(who) => self.cut_off(self.who(who), false),
-            Move::Block(one, other) => {
-                let (one, other) = (self.who(one), self.who(other));
-                self.network.block(one, other);
-                self.network.block(other, one);
+            Move::Isolate(who) => cluster.network.separate(id(who), &cluster.nodes()),
+            Move::CutFromControllers(who) => {
+                let controllers: Vec<Node> =
+                    cluster.nodes().into_iter().filter(|node| *node >= CONTROLLERS).collect();
+                cluster.network.separate(id(who), &controllers);
             }
-            Move::Join(who) => self.join(self.who(who)),
-            Move::JoinAll => self.join_all(),
-            Move::Freeze(who) => {
-                let id = self.who(who);
-                if let Some(ambush) = &mut self.ambush {
-                    ambush.frozen.push(id);
-                }
-            }
+            Move::Block(one, other) => cluster.network.separate(id(one), &[id(other)]),
+            Move::Join(who) => cluster.network.join(id(who), &cluster.nodes()),
+            Move::JoinAll => Self::join_all(cluster),
+            Move::Freeze(who) => cluster.frozen.push(id(who)),
             Move::Sleep(who) => {
-                let id = self.who(who);
-                let sleep_us = 2 * self.plan.session_timeout_ms * 1_000 + 1_000_000;
-                self.broker(id).paused_until_us = self.now_us + sleep_us;
+                let until_us = cluster.now_us() + 2 * cluster.plan.session_timeout_ms * 1_000 + 1_000_000;
+                cluster.broker(id(who)).paused_until_us = until_us;
             }
-            Move::LosePower(who) => {
-                let id = self.who(who);
-                self.end_process(id, |synced_end, _| Some(synced_end));
-            }
+            Move::LosePower(who) => cluster.end_process(id(who), |synced_end, _| Some(synced_end)),
             Move::Start(who) => {
-                let id = self.who(who);
-                if !self.brokers[at(id)].is_up {
-                    self.start_broker(id);
+                if !cluster.brokers[at(id(who))].is_up {
+                    cluster.start_broker(id(who));
                 }
             }
             Move::Rebalance => {
                 let mut out = Vec::new();
-                self.quorum.rebalance(self.now_us, &mut out);
-                self.execute_quorum(out);
+                cluster.quorum.rebalance(cluster.now_us(), &mut out);
+                cluster.execute_quorum(out);
             }
-            Move::Stop(who) => {
-                let id = self.who(who);
-                self.broker(id).wants_shut_down = true;
-            }
-            Move::Catch(caught) => {
-                if let Some(ambush) = &mut self.ambush {
-                    (ambush.catching, ambush.caught, ambush.is_caught) = (Some(caught), None, false);
-                }
-            }
-            Move::Release => self.release_caught(),
-            Move::Pause(milliseconds) => {
-                let since_us = self.ambush.as_ref().map_or(0, |ambush| ambush.since_us);
-                return self.now_us >= since_us + milliseconds * 1_000;
-            }
-            Move::Wait(until) => return self.is_so(until),
+            Move::Stop(who) => cluster.broker(id(who)).wants_shut_down = true,
+            Move::Catch(caught) => cluster.trap = Some(Trap::new(caught, self.partition, replicas)),
+            Move::Release => Self::release_caught(cluster),
+            Move::Pause(milliseconds) => return cluster.now_us() >= self.since_us + milliseconds * 1_000,
+            Move::Wait(until) => return self.is_so(cluster, until),
         }
         true
     }
 
-    fn release_caught(&mut self) {
-        let Some(ambush) = &mut self.ambush else { return };
-        ambush.catching = None;
-        let Some((from, to, message)) = ambush.caught.take() else { return };
-        let is_proposal = matches!(message, Message::Alter { .. });
+    fn release_caught(cluster: &mut Cluster) {
+        let Some((from, to, message)) = cluster.trap.take().and_then(|trap| trap.caught) else { return };
         // A proposal goes to the current leader of the quorum.
-        let to = if is_proposal { self.quorum.leader().unwrap_or(to) } else { to };
-        let incarnation = self.incarnation(to);
-        self.schedule(1_000, Event::Deliver { from, to, incarnation, message: Box::new(message) });
+        let to = if to >= CONTROLLERS { cluster.quorum.leader().unwrap_or(to) } else { to };
+        let incarnation = cluster.incarnation(to);
+        cluster.schedule(1_000, Event::Deliver { from, to, incarnation, message: Box::new(message) });
     }
 
-    fn is_so(&self, until: Until) -> bool {
-        let Some(ambush) = &self.ambush else { return true };
-        let image = self.quorum.latest();
-        let Some(partition) = metadata::partition(image, ambush.partition) else { return false };
-        let in_sync = |id: i32| partition.isr.iter().any(|member| member.0 == id);
-        let leads = |id: i32| partition.leader.is_some_and(|leader| leader.0 == id);
-        let waited_us = self.now_us - ambush.since_us;
+    fn is_so(&self, cluster: &Cluster, until: Until) -> bool {
+        let image = cluster.quorum.latest();
+        let Some(partition) = metadata::partition(image, self.partition) else { return false };
+        let replicas = self.replicas(cluster);
+        let id = |who: Who| replicas[who as usize];
+        let broker = |who: Who| &cluster.brokers[at(id(who))];
+        let in_sync = |who: Who| partition.isr.iter().any(|member| member.0 == id(who));
+        let leads = |who: Who| partition.leader.is_some_and(|leader| leader.0 == id(who));
+        let caught = cluster.trap.as_ref().and_then(|trap| trap.caught.as_ref());
         match until {
-            Until::Repaired => self.is_repaired(),
+            Until::Repaired => cluster.is_repaired(),
             Until::Out(who) => {
-                metadata::is_fenced(image, self.who(who))
-                    && (!in_sync(self.who(who)) || partition.isr.len() == 1)
+                metadata::is_fenced(image, id(who)) && (!in_sync(who) || partition.isr.len() == 1)
             }
-            Until::InSync(who) => in_sync(self.who(who)),
+            Until::InSync(who) => in_sync(who),
             Until::Unfenced(who) => {
-                let id = self.who(who);
-                let epoch = self.brokers[at(id)].epoch;
-                !metadata::is_fenced(image, id) && metadata::broker_epoch(image, id) == epoch
+                !metadata::is_fenced(image, id(who))
+                    && metadata::broker_epoch(image, id(who)) == broker(who).epoch
             }
             Until::Leads(who) => {
-                leads(self.who(who)) || waited_us >= 2 * self.plan.session_timeout_ms * 1_000
+                leads(who) || cluster.now_us() - self.since_us >= 2 * cluster.plan.session_timeout_ms * 1_000
             }
             Until::SettledOn(who) => {
-                let id = self.who(who);
-                let replica = self.brokers[at(id)].partitions.get(&ambush.partition);
-                leads(id)
-                    && replica.is_some_and(|found| {
+                leads(who)
+                    && broker(who).partitions.get(&self.partition).is_some_and(|found| {
                         found.replica.machine.is_leader()
                             && found.replica.machine.leader_epoch() == partition.leader_epoch.0
                     })
             }
-            Until::Awake(who) => self.brokers[at(self.who(who))].paused_until_us <= self.now_us,
-            Until::ProposalCaught | Until::FetchCaught | Until::MarkerCaught => ambush.is_caught,
-            Until::OpenAgain => self.is_open_again(ambush),
-            Until::HasMore(who) => self.end_of(self.who(who)) > self.end_of(self.who(Who::First)),
-            Until::FollowsWith(who) => self.is_prefix(self.who(who), self.who(Who::First)),
+            Until::Awake(who) => broker(who).paused_until_us <= cluster.now_us(),
+            Until::ProposalCaught | Until::FetchCaught | Until::MarkerCaught => caught.is_some(),
+            Until::OpenAgain => {
+                caught.is_some_and(|(_, to, marker)| self.is_open_again(&cluster.brokers[at(*to)], marker))
+            }
+            Until::HasMore(who) => {
+                end_of(broker(who), self.partition) > end_of(broker(Who::First), self.partition)
+            }
+            Until::FollowsWith(who) => self.is_prefix(broker(who), broker(Who::First)),
         }
     }
 
-    fn is_open_again(&self, ambush: &AmbushState) -> bool {
-        let Some((_, to, Message::WriteMarker { request, .. })) = &ambush.caught else { return false };
-        let Some(partition) = self.brokers[at(*to)].partitions.get(&ambush.partition) else { return false };
+    fn is_open_again(&self, broker: &Broker, marker: &Message) -> bool {
+        let Message::WriteMarker { request, .. } = marker else { return false };
+        let Some(partition) = broker.partitions.get(&self.partition) else { return false };
         let producer = partition.producers.state.producer(request.batch.producer_id);
         producer.is_some_and(|known| {
             known.epoch == request.batch.producer_epoch && known.transaction_start.is_some()
@@ -445,14 +328,21 @@ impl Cluster {
     }
 
     /// Whether one follows the other, and the other has all of its log.
-    fn is_prefix(&self, one: i32, other: i32) -> bool {
-        let index = self.ambush.as_ref().map_or(0, |ambush| ambush.partition);
-        let found = |id: i32| self.brokers[at(id)].partitions.get(&index).map(|found| &found.replica);
-        let (Some(one), Some(leader)) = (found(one), found(other)) else { return false };
-        let log = &one.log;
-        one.machine.is_follower()
-            && one.machine.leader() == other
-            && log.end() <= leader.log.end()
-            && log.slice(log.start(), log.end()) == leader.log.slice(log.start(), log.end())
+    fn is_prefix(&self, one: &Broker, other: &Broker) -> bool {
+        let (Some(follower), Some(leader)) =
+            (one.partitions.get(&self.partition), other.partitions.get(&self.partition))
+        else {
+            return false;
+        };
+        let (machine, log, of_leader) =
+            (&follower.replica.machine, &follower.replica.log, &leader.replica.log);
+        machine.is_follower()
+            && machine.leader() == other.id
+            && log.end() <= of_leader.end()
+            && log.slice(log.start(), log.end()) == of_leader.slice(log.start(), log.end())
     }
+}
+
+fn end_of(broker: &Broker, partition: i32) -> i64 {
+    broker.partitions.get(&partition).map_or(i64::MAX, |partition| partition.replica.log.end())
 }
