@@ -363,7 +363,7 @@ impl Directories {
 
     /// Something lies where a replica is to be made, and belongs to none (I36): replicas rename their directories when they go.
     /// What cannot be looked at stays, and nothing is made there.
-    fn clear_place(&self, path: &Path, topic: &str, id: PartitionId) -> Result<(), LogError> {
+    pub(crate) fn clear_place(&self, path: &Path, topic: &str, id: PartitionId) -> Result<(), LogError> {
         match path.symlink_metadata() {
             Ok(_) => {}
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),

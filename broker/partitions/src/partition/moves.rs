@@ -155,7 +155,7 @@ impl<'a> Move<'a> {
         let Self { partition, moving } = self;
         let name = directory::future_directory_name(partition.topic(), partition.index());
         let path = moving.target.path().join(name);
-        match self.copy_until_replaced(&path, stop) {
+        match self.copy_until_replaced(directories, &path, stop) {
             Ok(()) => {
                 // Before the old directory goes, whose checkpoints name the partition.
                 write_checkpoints();
@@ -184,7 +184,12 @@ impl<'a> Move<'a> {
         }
     }
 
-    fn copy_until_replaced(&self, path: &Path, stop: &CancellationToken) -> Result<(), CopyEnd> {
+    fn copy_until_replaced(
+        &self,
+        directories: &Directories,
+        path: &Path,
+        stop: &CancellationToken,
+    ) -> Result<(), CopyEnd> {
         let Self { partition, moving } = self;
         let config = partition.rules().log_config();
         let mut copy = Box::new(Log::create(path, partition.topic_id(), config, Clock::wall_ms())?);
@@ -201,7 +206,7 @@ impl<'a> Move<'a> {
             moving.size_bytes.store(copy.size_bytes(), Ordering::Relaxed);
             if has_everything {
                 copy.flush()?;
-                match self.replace(copy, last_bytes_max)? {
+                match self.replace(directories, copy, last_bytes_max)? {
                     Replaced::Done => return Ok(()),
                     Replaced::NotYet(again) => copy = again,
                 }
@@ -263,7 +268,12 @@ impl<'a> Move<'a> {
     }
 
     /// Puts a synced copy in the replica's place, if it still has everything. Gives the copy back if it does not.
-    fn replace(&self, mut copy: Box<Log>, last_bytes_max: usize) -> Result<Replaced, CopyEnd> {
+    fn replace(
+        &self,
+        directories: &Directories,
+        mut copy: Box<Log>,
+        last_bytes_max: usize,
+    ) -> Result<Replaced, CopyEnd> {
         let (mut state, moving) = (self.partition.lock(), &self.moving);
         if !self.is_wanted(&state) || self.partition.is_deleted() {
             return Err(CopyEnd::Stopped);
@@ -274,11 +284,11 @@ impl<'a> Move<'a> {
             .join(directory::partition_directory_name(self.partition.topic(), self.partition.index()));
         // A pass of the compaction would end with files of the old directory; and an earlier move away from the target may not
         // have given its place free.
-        let is_free =
-            path.symlink_metadata().is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound);
-        if state.log.as_deref().is_some_and(Log::is_being_compacted) || !is_free {
+        if state.log.as_deref().is_some_and(Log::is_being_compacted) || state.leaving.is_some() {
             return Ok(Replaced::NotYet(copy));
         }
+        // Nobody else would remove what a crash has left there. Under the lock, no later topic of this name can have that place.
+        directories.clear_place(&path, self.partition.topic(), self.partition.id())?;
         let mut bytes_left = last_bytes_max;
         loop {
             match Self::next_of(&state, &copy)?.ok_or(CopyEnd::Stopped)? {

@@ -133,6 +133,20 @@ async fn a_replica_moves_while_it_is_written_to_and_keeps_every_record() {
     assert_eq!(open(dir).partition().view().log_end_offset, 5_000, "and after a restart");
 }
 
+/// A crash can leave a directory without a topic id, and the next start can create the replica in the other log directory.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_move_clears_away_what_a_crash_has_left_in_its_target() {
+    let node = Node::new();
+    let (_tasks, stop) = node.start();
+    let _stops = stop.drop_guard();
+    node.partition().as_leader().append(batch(b"kept"), 1, Clock::wall_ms()).unwrap();
+    let target = node.other().clone();
+    std::fs::create_dir(target.join(format!("{TOPIC}-0"))).unwrap();
+    node.manager.move_replica(TOPIC, 0, target.to_str().unwrap()).unwrap();
+    node.moved_to(&target).await;
+    assert_eq!(node.partition().view().log_end_offset, 1);
+}
+
 #[test]
 fn moves_that_cannot_be_are_refused() {
     let node = Node::new();
