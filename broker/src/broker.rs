@@ -8,39 +8,22 @@
 //! logs, and writes the marker of a clean stop.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_admin::console::Console;
 use ottla_api::context::BrokerContext;
-use ottla_api::deleted_topics::DeletedTopics;
-use ottla_api::departed::Departed;
-use ottla_api::expressions::Expressions;
 use ottla_api::handlers::Dispatcher;
-use ottla_api::metrics::Metrics;
 use ottla_api::network::dynamic_limits;
 use ottla_api::network::{ConnectionContext, ConnectionLimits, Handler, Listener};
 use ottla_api::options::BrokerOptions;
-use ottla_api::own_configs::OwnConfigs;
-use ottla_api::registry::RegistryQueues;
-use ottla_api::telemetry::Telemetry;
-use ottla_coordinator_runtime::groups::GroupService;
-use ottla_coordinator_runtime::schemas::{SchemaFoundation, SchemaService};
-use ottla_coordinator_runtime::share::{ShareFoundation, ShareService};
-use ottla_coordinator_runtime::transactions::{Foundation, TransactionService};
 use ottla_link::Grant;
-use ottla_link::producer_ids::ProducerIds;
-use ottla_metadata::acl::AuthorizerOptions;
 use ottla_metadata::config;
 use ottla_metadata::election::may_lead;
-use ottla_metadata::features::SUPPORTED;
 use ottla_metadata::image::BrokerId;
-use ottla_metadata::internal_topics::{SHARE_GROUP_STATE, new_topic};
+use ottla_partitions::ReplicaManager;
 use ottla_partitions::directories::{CORDONED, Directories, OpenError, check_cordons};
-use ottla_partitions::{FetchSessions, ReplicaManager};
 use ottla_proto::controller::RegisterBrokerRequest;
-use ottla_security::publish::token_secret;
-use ottla_security::turns::Turns;
 use ottla_security::{Memory, NodeSecurity, SecurityError};
 use ottla_tier_store::{TierOptions, TierStore};
 use tokio::sync::watch;
@@ -123,7 +106,7 @@ impl RegisteredBroker {
         let replicas = open_replicas(&options, directories, Arc::clone(&grant)).await?;
         let stop = CancellationToken::new();
         let tasks = TaskTracker::new();
-        let context = Arc::new(context(options, security, replicas, grant, &tasks, &stop));
+        let context = Arc::new(BrokerContext::new(options, security, replicas, grant, &tasks, &stop));
         let (failed_sender, failed) = watch::channel(None);
         let start = Start { context: &context, tasks: &tasks, stop: &stop, failed: failed_sender };
         start.follow(epoch);
@@ -271,98 +254,6 @@ impl Broker {
             tokio::time::sleep(FAREWELL_LOOK).await;
         }
     }
-}
-
-/// What the handlers reach: the services of this broker around its replicas.
-fn context(
-    options: BrokerOptions,
-    security: Arc<NodeSecurity>,
-    replicas: Arc<ReplicaManager>,
-    grant: Arc<Grant>,
-    tasks: &TaskTracker,
-    stop: &CancellationToken,
-) -> BrokerContext {
-    let controller = options.controller.clone();
-    let image = options.image.clone();
-    let metrics = Arc::new(Metrics::new());
-    let groups =
-        GroupService::new(options.groups.clone(), Arc::clone(&replicas), tasks.clone(), stop.child_token());
-    let producer_ids = Arc::new(ProducerIds::new(controller.clone(), options.node_id));
-    let transactions = TransactionService::new(
-        options.transactions.clone(),
-        Foundation {
-            replicas: Arc::clone(&replicas),
-            groups: Arc::clone(&groups),
-            producer_ids: Arc::clone(&producer_ids),
-            grant: Arc::clone(&grant),
-            tasks: tasks.clone(),
-            stopping: stop.child_token(),
-        },
-    );
-    let share = ShareService::new(
-        options.share.clone(),
-        ShareFoundation {
-            replicas: Arc::clone(&replicas),
-            controller: controller.clone(),
-            state_topic: new_topic(&options.properties, SHARE_GROUP_STATE),
-            properties: Arc::clone(&options.properties),
-            tasks: tasks.clone(),
-            stopping: stop.child_token(),
-        },
-    );
-    let schemas = SchemaFoundation {
-        replicas: Arc::clone(&replicas),
-        image: image.clone(),
-        controller: controller.clone(),
-        properties: Arc::clone(&options.properties),
-    };
-    let sessions = FetchSessions::new(options.replica.fetch_session_slots);
-    let own_configs = OwnConfigs::new(
-        options.node_id,
-        Arc::clone(&options.properties),
-        image.clone(),
-        Arc::clone(&replicas),
-        Arc::clone(&security),
-    );
-    BrokerContext {
-        producer_ids,
-        image,
-        replicas,
-        sessions,
-        grant,
-        controller,
-        connections: OnceLock::new(),
-        metrics,
-        groups,
-        transactions,
-        share,
-        schemas: SchemaService::start(schemas, tasks, stop.child_token()),
-        registry_queues: RegistryQueues::default(),
-        relays: ottla_api::relay::connections(),
-        telemetry: Telemetry::new(telemetry_bytes_max(&options)),
-        departed: Departed::default(),
-        deleted_topics: DeletedTopics::default(),
-        expressions: Expressions::default(),
-        searches: Turns::default(),
-        large_batches: Turns::default(),
-        small_batches: Turns::for_computing(),
-        initializations: Turns::for_waits(),
-        share_descriptions: Turns::for_surveys(),
-        changes: Turns::for_changes(),
-        features: &SUPPORTED,
-        security,
-        own_configs,
-        quotas: Arc::clone(&options.quotas),
-        authorizer: AuthorizerOptions::from_properties(&options.properties).map(Arc::new),
-        token_secret: token_secret(&options.properties),
-        options,
-    }
-}
-
-/// `telemetry.max.bytes`.
-fn telemetry_bytes_max(options: &BrokerOptions) -> usize {
-    let bytes = ottla_metadata::config::get_i32(&options.properties, "telemetry.max.bytes");
-    usize::try_from(bytes).unwrap_or(0)
 }
 
 fn security(options: &BrokerOptions) -> Result<Arc<NodeSecurity>, SecurityError> {

@@ -45,18 +45,7 @@ impl Start<'_> {
             let publisher =
                 Publisher::new(context.security.credentials.clone(), context.token_secret.clone());
             let on_image = move |image: &Arc<_>, delta: Option<&ottla_metadata::image::MetadataDelta>| {
-                // Applying creates and deletes files.
-                tokio::task::block_in_place(|| {
-                    applying.departed.apply_image(image, std::time::Instant::now());
-                    applying.deleted_topics.apply_image(&applying.image.current(), image, delta);
-                    applying.replicas.apply_image(image, delta);
-                    applying.groups.apply_image(image, delta);
-                    applying.transactions.apply_image(image);
-                    applying.share.apply_image(image);
-                    publisher.apply_image(image);
-                    applying.quotas.apply_image(image, delta);
-                    applying.grant.applied(image.index().0);
-                });
+                tokio::task::block_in_place(|| applying.apply_image(image, delta, &publisher));
             };
             follow_metadata(client, node_id, image, registered, on_image, stop).await;
         });

@@ -5,19 +5,23 @@ use std::time::Instant;
 
 use ottla_coordinator_runtime::groups::GroupService;
 use ottla_coordinator_runtime::peers::Peers;
-use ottla_coordinator_runtime::schemas::SchemaService;
-use ottla_coordinator_runtime::share::ShareService;
-use ottla_coordinator_runtime::transactions::TransactionService;
+use ottla_coordinator_runtime::schemas::{SchemaFoundation, SchemaService};
+use ottla_coordinator_runtime::share::{ShareFoundation, ShareService};
+use ottla_coordinator_runtime::transactions::{Foundation, TransactionService};
 use ottla_link::producer_ids::ProducerIds;
 use ottla_link::{Clock, ControllerClient, Grant, ImageHandle};
 use ottla_metadata::acl::AuthorizerOptions;
 use ottla_metadata::config::DescribedConfig;
-use ottla_metadata::features::SupportedFeature;
-use ottla_metadata::image::{BrokerId, MetadataImage, PartitionImage};
+use ottla_metadata::features::{SUPPORTED, SupportedFeature};
+use ottla_metadata::image::{BrokerId, MetadataDelta, MetadataImage, PartitionImage};
+use ottla_metadata::internal_topics::{SHARE_GROUP_STATE, new_topic};
 use ottla_partitions::{FetchSessions, ReplicaManager};
+use ottla_security::publish::{Publisher, token_secret};
 use ottla_security::turns::Turns;
 use ottla_security::{NodeSecurity, TokenSecret};
 use ottla_wire::text::Text;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 use crate::authorization::Access;
 use crate::deleted_topics::DeletedTopics;
@@ -110,7 +114,121 @@ pub struct BrokerContext {
     pub features: &'static [SupportedFeature],
 }
 
+/// `telemetry.max.bytes`.
+fn telemetry_bytes_max(options: &BrokerOptions) -> usize {
+    let bytes = ottla_metadata::config::get_i32(&options.properties, "telemetry.max.bytes");
+    usize::try_from(bytes).unwrap_or(0)
+}
+
 impl BrokerContext {
+    /// Starts the services of this broker around its replicas.
+    pub fn new(
+        options: BrokerOptions,
+        security: Arc<NodeSecurity>,
+        replicas: Arc<ReplicaManager>,
+        grant: Arc<Grant>,
+        tasks: &TaskTracker,
+        stop: &CancellationToken,
+    ) -> Self {
+        let controller = options.controller.clone();
+        let image = options.image.clone();
+        let metrics = Arc::new(Metrics::new());
+        let groups = GroupService::new(
+            options.groups.clone(),
+            Arc::clone(&replicas),
+            tasks.clone(),
+            stop.child_token(),
+        );
+        let producer_ids = Arc::new(ProducerIds::new(controller.clone(), options.node_id));
+        let transactions = TransactionService::new(
+            options.transactions.clone(),
+            Foundation {
+                replicas: Arc::clone(&replicas),
+                groups: Arc::clone(&groups),
+                producer_ids: Arc::clone(&producer_ids),
+                grant: Arc::clone(&grant),
+                tasks: tasks.clone(),
+                stopping: stop.child_token(),
+            },
+        );
+        let share = ShareService::new(
+            options.share.clone(),
+            ShareFoundation {
+                replicas: Arc::clone(&replicas),
+                controller: controller.clone(),
+                state_topic: new_topic(&options.properties, SHARE_GROUP_STATE),
+                properties: Arc::clone(&options.properties),
+                tasks: tasks.clone(),
+                stopping: stop.child_token(),
+            },
+        );
+        let schemas = SchemaFoundation {
+            replicas: Arc::clone(&replicas),
+            image: image.clone(),
+            controller: controller.clone(),
+            properties: Arc::clone(&options.properties),
+        };
+        let sessions = FetchSessions::new(options.replica.fetch_session_slots);
+        let own_configs = OwnConfigs::new(
+            options.node_id,
+            Arc::clone(&options.properties),
+            image.clone(),
+            Arc::clone(&replicas),
+            Arc::clone(&security),
+        );
+        Self {
+            producer_ids,
+            image,
+            replicas,
+            sessions,
+            grant,
+            controller,
+            connections: OnceLock::new(),
+            metrics,
+            groups,
+            transactions,
+            share,
+            schemas: SchemaService::start(schemas, tasks, stop.child_token()),
+            registry_queues: RegistryQueues::default(),
+            relays: crate::relay::connections(),
+            telemetry: Telemetry::new(telemetry_bytes_max(&options)),
+            departed: Departed::default(),
+            deleted_topics: DeletedTopics::default(),
+            expressions: Expressions::default(),
+            searches: Turns::default(),
+            large_batches: Turns::default(),
+            small_batches: Turns::for_computing(),
+            initializations: Turns::for_waits(),
+            share_descriptions: Turns::for_surveys(),
+            changes: Turns::for_changes(),
+            features: &SUPPORTED,
+            security,
+            own_configs,
+            quotas: Arc::clone(&options.quotas),
+            authorizer: AuthorizerOptions::from_properties(&options.properties).map(Arc::new),
+            token_secret: token_secret(&options.properties),
+            options,
+        }
+    }
+
+    /// Lets the replicas and the coordinators take a new image, before it is published. Blocks: it creates and deletes files.
+    pub fn apply_image(
+        &self,
+        image: &Arc<MetadataImage>,
+        delta: Option<&MetadataDelta>,
+        publisher: &Publisher,
+    ) {
+        self.departed.apply_image(image, Instant::now());
+        self.deleted_topics.apply_image(&self.image.current(), image, delta);
+        self.replicas.apply_image(image, delta);
+        self.groups.apply_image(image, delta);
+        self.transactions.apply_image(image);
+        self.share.apply_image(image);
+        publisher.apply_image(image);
+        self.quotas.apply_image(image, delta);
+        self.grant.applied(image.index().0);
+    }
+
     /// Milliseconds since 1970.
     pub fn now_ms() -> i64 {
         Clock::wall_ms()
