@@ -12,11 +12,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_coordinator::group::{Applied, CoordinatorRecord};
+use ottla_link::control_runtime::on_disk;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::records::{BatchBuilder, BatchHeader, BatchOptions, Batches, Record};
 use tokio::time::Instant;
 
 use ottla_link::Clock;
+use ottla_link::simulation::{Rule, is_off};
 use ottla_partitions::{AckState, AppendedRecords, Partition, Waiter};
 
 /// Pause before a load that failed is tried again. It doubles up to the greatest: what cannot be read now may never be.
@@ -124,7 +126,7 @@ pub async fn load_machine<M: Machine>(
     while !is_resigned() {
         let (mut machine, read) = (empty(), Arc::clone(partition));
         let read = move || load(&read, &mut machine).map(|loaded| (machine, loaded));
-        match tokio::task::spawn_blocking(read).await {
+        match on_disk(read).await {
             Ok(Ok((machine, loaded))) => {
                 let Loaded { records, unknown, next_offset } = loaded;
                 let read = started.elapsed();
@@ -183,6 +185,7 @@ async fn committed_to(
         let waiter = Waiter::new(1);
         match partition.as_leader().await_ack(&loaded, &waiter) {
             AckState::Done | AckState::Failed(ErrorCode::NotEnoughReplicasAfterAppend) => return true,
+            AckState::Pending if is_off(Rule::CommitAfterLoad) => return true,
             AckState::Pending => waiter.wait().await,
             AckState::Failed(_) => tokio::time::sleep(LOAD_RETRY_PAUSE).await,
         }

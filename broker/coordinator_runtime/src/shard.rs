@@ -15,6 +15,7 @@ use ottla_coordinator::group::{Append, CoordinatorRecord, Now, RequestToken, Tic
 use ottla_link::Clock;
 use ottla_link::Lock;
 use ottla_link::log_limit::LogLimit;
+use ottla_link::simulation::{Rule, is_off};
 use ottla_partitions::{AckState, AppendedRecords, Partition, Waiter};
 use ottla_wire::error_code::ErrorCode;
 use parking_lot::{Mutex, MutexGuard};
@@ -383,6 +384,7 @@ impl<C: Coordinator> Shard<C> {
             let fate = match fate(&self.partition, &front.appended) {
                 AckState::Done => Ok(()),
                 AckState::Failed(code) => Err(code),
+                AckState::Pending if is_off(Rule::CommitBeforeReply) => Ok(()),
                 AckState::Pending => break,
             };
             let Some(InFlight { appended, bytes, what }) = state.in_flight.pop_front() else { break };

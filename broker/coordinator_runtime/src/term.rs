@@ -18,6 +18,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use ottla_coordinator::group::RequestToken;
+use ottla_link::simulation::{Rule, is_off};
 use ottla_wire::error_code::ErrorCode;
 use tokio::sync::oneshot;
 
@@ -99,7 +100,7 @@ impl<M, R> Term<M, R> {
 
     /// Whether nobody else can lead the partition at this moment.
     pub fn check_leads(&self) -> Result<(), ErrorCode> {
-        if self.partition.leads_undisputed(self.leader_epoch) {
+        if self.partition.leads_undisputed(self.leader_epoch) || is_off(Rule::LeaseForAnswers) {
             Ok(())
         } else {
             Err(ErrorCode::NotCoordinator)

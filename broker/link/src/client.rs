@@ -18,6 +18,7 @@ use tonic::transport::Channel;
 
 use super::channel::{MESSAGE_BYTES_MAX, connect};
 use crate::log_limit::LogLimit;
+use crate::simulation::simulator;
 use crate::{Decided, Question, SubmitError};
 
 /// Kafka's NOT_CONTROLLER.
@@ -124,6 +125,9 @@ impl ControllerClient {
         command: &proto::command::Command,
         patience: Duration,
     ) -> (Result<proto::CommandReply, LinkError>, bool) {
+        if let Some(simulator) = simulator() {
+            return (simulator.submit(command.clone(), patience).await, true);
+        }
         let command_id = bytes::Bytes::copy_from_slice(uuid::Uuid::new_v4().as_bytes());
         let attempts = AtomicU32::new(0);
         let mut reply = self

@@ -8,6 +8,8 @@
 use tokio::runtime::{Builder, EnterGuard, Handle, Runtime, RuntimeFlavor};
 use tokio::task::JoinHandle;
 
+use crate::simulation::simulator;
+
 /// One for Raft, and one for everything that answers while Raft applies an entry.
 const THREADS: usize = 2;
 /// An append takes 10 µs, or ten times as long if the log has been idle.
@@ -23,6 +25,16 @@ pub fn aside<T>(work: impl FnOnce() -> T) -> T {
 /// As [`aside`], for a loop that writes to so many partitions. A few take less time than it takes to change threads.
 pub fn aside_if_many<T>(partitions: usize, work: impl FnOnce() -> T) -> T {
     if partitions > FEW_PARTITIONS_MAX { aside(work) } else { work() }
+}
+
+/// Runs work that waits for a disk on a blocking thread. The simulation has no threads, and runs it as a task after a delay.
+pub fn on_disk<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
+    let Some(simulator) = simulator() else { return tokio::task::spawn_blocking(work) };
+    let delay = tokio::time::sleep(simulator.disk_delay());
+    tokio::spawn(async move {
+        delay.await;
+        work()
+    })
 }
 
 /// Starts the threads. They end with the returned runtime; the nodes of a process share them.

@@ -8,6 +8,7 @@ use ottla_replica::Now;
 use parking_lot::Mutex;
 
 use crate::log_limit::LogLimit;
+use crate::simulation::simulator;
 use crate::steady_time::SteadyTime;
 
 /// The two clocks of a broker: a monotonic one for leases and lag, and the wall clock for timestamps.
@@ -27,6 +28,9 @@ impl Default for Clock {
 
 /// Milliseconds since the machine was started, those among them that it was suspended for.
 fn since_boot_ms() -> u64 {
+    if let Some(simulator) = simulator() {
+        return simulator.uptime_ms();
+    }
     #[cfg(target_os = "linux")]
     let clock = rustix::time::ClockId::Boottime;
     // On macOS, this clock keeps running during sleep.

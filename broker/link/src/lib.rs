@@ -15,6 +15,7 @@
 //! | [`control_runtime`] | threads for what must never wait: Raft, the session, health checks |
 //! | `lock` | a lock that does not hold up other tasks |
 //! | [`log_limit`] | limits log lines that clients could cause again and again |
+//! | [`simulation`] | where the simulation takes the place of the clock, the disk and the network |
 //!
 //! Every other part of a broker can use this crate. It knows none of them.
 
@@ -31,6 +32,7 @@ mod measures;
 pub mod producer_ids;
 mod question;
 mod session;
+pub mod simulation;
 mod status;
 mod steady_time;
 mod throttle;

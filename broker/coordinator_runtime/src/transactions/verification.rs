@@ -8,6 +8,7 @@ use indexmap::IndexMap;
 use ottla_coordinator::group::TopicPartition;
 use ottla_coordinator::transaction::{AddPartitions, TransactionVersion};
 use ottla_link::Clock;
+use ottla_link::simulation::{Rule, is_off};
 use ottla_metadata::internal_topics::TRANSACTION_STATE;
 use ottla_partitions::{Partition, TransactionCheck};
 use ottla_wire::error_code::ErrorCode;
@@ -48,7 +49,7 @@ impl TransactionService {
     pub async fn ask(&self, question: &Question) -> Result<Vec<ErrorCode>, ErrorCode> {
         // Without verification a producer of transactions version 1 is believed, as before KIP-890. The partition of one of
         // version 2 is added by this very question: it has to be asked.
-        if !question.add && !self.foundation.replicas.is_enabled(VERIFICATION) {
+        if !question.add && !self.foundation.replicas.is_enabled(VERIFICATION) || is_off(Rule::Verification) {
             return Ok(vec![ErrorCode::None; question.partitions.len()]);
         }
         match self.shard_of(&question.transactional_id) {

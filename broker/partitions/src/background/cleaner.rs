@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
 use ottla_link::Clock;
+use ottla_link::control_runtime::on_disk;
 use ottla_log::compaction::{
     Cleanable, CompactionError, CompactionPlan, CompactionReport, OffsetMap, compact,
 };
@@ -119,7 +120,7 @@ async fn run(cleaner: Arc<Cleaner>, names: Arc<Mutex<ByName>>) {
     let mut map = OffsetMap::with_budget(share);
     loop {
         let (working, known) = (Arc::clone(&cleaner), Arc::clone(&names));
-        let pass = tokio::task::spawn_blocking(move || {
+        let pass = on_disk(move || {
             let has_worked = working.pass(&mut map, &known);
             (map, has_worked)
         });

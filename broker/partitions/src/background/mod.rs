@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_link::Clock;
+use ottla_link::control_runtime::on_disk;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -106,7 +107,7 @@ async fn checkpoint_cuts(manager: Arc<ReplicaManager>, stop: CancellationToken) 
             () = manager.shared().log_was_cut.notified() => {}
         }
         let manager = Arc::clone(&manager);
-        let written = tokio::task::spawn_blocking(move || {
+        let written = on_disk(move || {
             manager.checkpointer().lower_cleaner_offsets();
             manager.checkpointer().write_recovery_points();
         });
@@ -127,7 +128,7 @@ async fn flush_by_time(manager: Arc<ReplicaManager>, stop: CancellationToken) {
         }
         rounds += 1;
         let manager = Arc::clone(&manager);
-        let round = tokio::task::spawn_blocking(move || {
+        let round = on_disk(move || {
             let now_ms = Clock::wall_ms();
             for partition in manager.partitions() {
                 partition.flusher().flush_if_due(now_ms);
@@ -178,7 +179,7 @@ fn every_on_disk(
                 _ = timer.tick() => {}
             }
             let manager = Arc::clone(&manager);
-            if let Err(error) = tokio::task::spawn_blocking(move || work(&manager)).await {
+            if let Err(error) = on_disk(move || work(&manager)).await {
                 tracing::error!(%error, "background work on logs failed unexpectedly");
             }
         }

@@ -1,6 +1,7 @@
 //! Lets topics take turns with work that waits for a disk. One small request can leave thousands of partitions with something to sync, and
 //! a partition of another topic must not wait behind all of them.
 
+use ottla_link::control_runtime::on_disk;
 use ottla_security::turns::{Asker, Turns};
 use tokio::task::JoinError;
 use uuid::Uuid;
@@ -28,7 +29,7 @@ impl DiskTurns {
     ) -> Result<T, JoinError> {
         // Nobody closes the semaphores, so this does not fail.
         let _turn = self.0.take(&Asker::named(topic_id.to_string())).await;
-        tokio::task::spawn_blocking(work).await
+        on_disk(work).await
     }
 
     /// Stands for a disk that is busy until the result is dropped.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ottla_link::Clock;
+use ottla_link::simulation::{Rule, is_off};
 use ottla_log::directory::{self, Kind};
 use ottla_log::{Log, LogError, OpenOptions};
 use ottla_metadata::image::MetadataImage;
@@ -85,7 +86,12 @@ impl FoundLogs {
         }
         let mut others = Vec::new();
         for (id, copies) in copies {
-            let found: Vec<_> = copies.iter().map(Loaded::found).collect();
+            let mut found: Vec<_> = copies.iter().map(Loaded::found).collect();
+            if is_off(Rule::ServeFullestCopy) {
+                for found in &mut found {
+                    found.end = None;
+                }
+            }
             let decided = fates(&found, topic_of(&id), |one, other| copies[one].has_all_of(&copies[other]));
             // What cannot be read may have been the more complete one.
             let has_unread = copies.iter().any(|loaded| loaded.log.is_none());

@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ottla_link::Clock;
+use ottla_link::simulation::{Rule, is_off};
 use ottla_log::directory::{self, DirectoryLock, Owner};
 use ottla_log::{Log, LogError, OpenOptions};
 use ottla_metadata::config;
@@ -365,6 +366,7 @@ impl Directories {
     /// What cannot be looked at stays, and nothing is made there.
     pub(crate) fn clear_place(&self, path: &Path, topic: &str, id: PartitionId) -> Result<(), LogError> {
         match path.symlink_metadata() {
+            Ok(_) if is_off(Rule::MakeWay) => return Ok(()),
             Ok(_) => {}
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             Err(error) => return Err(LogError::io("cannot access", path)(error)),

@@ -17,6 +17,7 @@ use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
+use ottla_link::control_runtime::on_disk;
 use tokio_util::sync::CancellationToken;
 
 use super::ReplicaManager;
@@ -87,7 +88,7 @@ impl Backlog {
 pub(crate) async fn run(manager: Arc<ReplicaManager>, stop: CancellationToken) {
     while !stop.is_cancelled() {
         let working = Arc::clone(&manager);
-        let has_more = tokio::task::spawn_blocking(move || working.work_on_backlog()).await;
+        let has_more = on_disk(move || working.work_on_backlog()).await;
         let has_more = has_more.unwrap_or_else(|error| {
             tracing::error!(%error, "creating or deleting replicas failed unexpectedly");
             false

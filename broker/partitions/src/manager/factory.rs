@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_link::simulation::{Rule, is_off};
 use ottla_log::Log;
 use ottla_metadata::image::{MetadataImage, PartitionImage};
 use parking_lot::Mutex;
@@ -158,7 +159,7 @@ impl ReplicaFactory<'_> {
 
     /// An empty log for a new replica, once no checkpoint has the offsets of another one of its name.
     pub(super) fn make_log(&self, topic: &str, id: PartitionId, rules: &Rules) -> Created {
-        if self.checkpointer.forget_stale(topic, id.index) {
+        if is_off(Rule::ForgetStaleNames) || self.checkpointer.forget_stale(topic, id.index) {
             self.directories.create(topic, id, rules)
         } else {
             Created { log: None, log_dir: Directories::without_directory(), is_to_retry: true }

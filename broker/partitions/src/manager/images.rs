@@ -7,6 +7,7 @@ use std::cell::LazyCell;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
+use ottla_link::simulation::{Rule, is_off};
 use ottla_metadata::image::{MetadataDelta, MetadataImage, TopicImage};
 use ottla_metadata::{config, internal_topics};
 use ottla_proto::metadata::ResourceType;
@@ -357,7 +358,7 @@ impl ImageApplier<'_> {
                 tracing::warn!(topic, partition = id.index, directory = %log_dir.path().display(),
                     "the replica is in two directories because a move was interrupted; removing the redundant copy");
                 Directories::delete(&topic, id, log.map(|log| *log), &log_dir, renamed);
-            } else {
+            } else if !is_off(Rule::SetStraysAside) {
                 Directories::set_aside(id, &loaded, renamed);
             }
         }

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use ottla_link::control_runtime::on_disk;
 use ottla_metadata::config;
 use ottla_wire::error_code::ErrorCode;
 use tokio_util::sync::CancellationToken;
@@ -89,7 +90,7 @@ pub(crate) fn start(manager: &Arc<ReplicaManager>, tracker: &TaskTracker, stop: 
                         permit = permits.acquire_owned() => permit,
                     };
                     let work = move || manager.run_move(id, &stop);
-                    if let Err(error) = tokio::task::spawn_blocking(work).await {
+                    if let Err(error) = on_disk(work).await {
                         tracing::error!(%error, "moving a replica failed unexpectedly");
                     }
                     drop(permit);

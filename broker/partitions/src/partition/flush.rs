@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
+use ottla_link::simulation::{Rule, is_off};
 use ottla_log::{FlushTicket, Log, LogError};
 use ottla_replica::Input;
 use ottla_wire::error_code::ErrorCode;
@@ -90,7 +91,7 @@ impl Flusher<'_> {
     /// What is in the log and was never synced counts for nothing with `flush.messages=1`, and no append may come that would have
     /// it synced: after a crash, when recovery has read it, or when the setting is new.
     pub(super) fn sync_rest(&self, state: &State) {
-        if state.log.as_deref().is_some_and(has_rest) {
+        if state.log.as_deref().is_some_and(has_rest) && !is_off(Rule::SyncAfterRecovery) {
             self.sync_later(state);
         }
     }

@@ -42,6 +42,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use arc_swap::ArcSwap;
 use ottla_link::Lock;
+use ottla_link::simulation::{Rule, is_off};
 use ottla_log::{Log, LogError};
 use ottla_metadata::config::SchemaValidation;
 use ottla_metadata::image::{INTERRUPTED_DIRECTORY, LOST_DIRECTORY, PartitionImage};
@@ -213,7 +214,9 @@ impl Partition {
             let known = checkpointed.map_or(0, |checkpointed| checkpointed.high_watermark);
             known.clamp(log.log_start_offset(), log.end_offset().max(log.log_start_offset()))
         });
-        if let Some(log) = &mut log {
+        if let Some(log) = &mut log
+            && !is_off(Rule::StableFromStart)
+        {
             // The machine tells of changes only: transactions that ended below are stable from the start.
             log.update_high_watermark(high_watermark);
         }

@@ -3,6 +3,7 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 
+use ottla_link::simulation::{Rule, is_off};
 use ottla_log::{Found, Log, LogError, ReadSlice, TimeQuery, Timed};
 use ottla_replica::follower::EpochEnd;
 use ottla_replica::{FollowerView, Input};
@@ -269,6 +270,7 @@ impl Reader<'_> {
         let end = match (fetch.replica, fetch.isolation) {
             (Some(_), _) => log_end,
             (None, Isolation::ReadUncommitted) => bounds.high_watermark,
+            (None, Isolation::ReadCommitted) if is_off(Rule::StableReads) => bounds.high_watermark,
             (None, Isolation::ReadCommitted) => bounds.last_stable_offset,
         };
         // A consumer may ask for what is written and not yet committed: it waits, it is not out of range.
@@ -415,7 +417,9 @@ impl Reader<'_> {
     /// leader may have committed more. So this one does not report the end of its log, because a consumer that has read further
     /// elsewhere would start again.
     fn may_be_replaced(&self, state: &State) -> bool {
-        state.machine.is_leader() && !self.partition.shared.grant.is_undisputed()
+        state.machine.is_leader()
+            && !self.partition.shared.grant.is_undisputed()
+            && !is_off(Rule::LeaseForEnds)
     }
 
     /// Where the reader's history parts from this log's, if it does.

@@ -8,6 +8,7 @@
 
 use std::collections::HashMap;
 
+use ottla_link::simulation::{Rule, is_off};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::records::BatchHeader;
 
@@ -61,7 +62,7 @@ impl RefusedBatches {
         let refused = self.by_producer.get(&header.producer_id)?;
         let is_same = refused.producer_epoch == header.producer_epoch;
         let is_next = is_same && follows(header.base_sequence, refused.base_sequence);
-        (is_next && now_ms < refused.until_ms).then_some(refused.code)
+        (is_next && now_ms < refused.until_ms && !is_off(Rule::RefuseInOrder)).then_some(refused.code)
     }
 
     /// Notes whether a batch was appended, or the error that it was refused with.

@@ -6,6 +6,7 @@
 //! for ever. Each question has a guard; a marker that arrives between the answer and the append makes the guard invalid.
 
 use ottla_link::Clock;
+use ottla_link::simulation::{Rule, is_off};
 use ottla_log::{Log, LogError, Remembered, SharedLimit};
 use ottla_metadata::internal_topics::CONSUMER_OFFSETS;
 use ottla_replica::ended::{End, WrittenEnds};
@@ -183,7 +184,8 @@ impl Transactions<'_> {
     pub fn append_marker(&self, marker: EndMarker, now_ms: i64) -> Result<AppendedRecords, RefusedMarker> {
         let leader_epoch = self.partition.lock().machine.leader_epoch();
         self.try_append_marker(marker, now_ms).map_err(|refusal| {
-            let is_past = refusal.code == ErrorCode::InvalidProducerEpoch;
+            let is_past =
+                refusal.code == ErrorCode::InvalidProducerEpoch && !is_off(Rule::CommitBeforeRefusal);
             let known = is_past.then(|| self.end_as_appended(leader_epoch)).flatten();
             RefusedMarker { code: refusal.code, known }
         })

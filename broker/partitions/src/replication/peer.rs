@@ -10,6 +10,7 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use ottla_link::simulation::simulator;
 use ottla_wire::between_brokers::{BrokerRequest, request_frame};
 use ottla_wire::decode::{DecodeError, Decoder};
 use ottla_wire::encode::encode_request_frame;
@@ -133,6 +134,9 @@ impl Peer {
     ) -> Result<Self, PeerError> {
         let name = format!("{host}:{port}");
         let connect = async {
+            if let Some(simulator) = simulator() {
+                return Ok(Box::new(simulator.connect(host)) as Box<dyn PeerStream>);
+            }
             let connecting = TcpStream::connect((host, port));
             let socket = tokio::time::timeout(CONNECT_TIMEOUT_MAX, connecting).await??;
             socket.set_nodelay(true)?;
