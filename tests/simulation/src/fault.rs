@@ -1,9 +1,11 @@
 //! Rules that a test can turn off, to prove that the checkers notice.
 //!
 //! Most are noticed by the exploration (`exhaustive`) or by simulated clusters (`cluster`). For faults that need a long history,
-//! there is a written one (`exhaustive/histories.rs`) and an ambush (`cluster/ambush`). One of them loses nothing: without leases
+//! there is a written one (`exhaustive/histories.rs`) and an ambush (`cluster/scripts.rs`). One of them loses nothing: without leases
 //! (`NoLease`), a leader that was replaced and does not know it can still acknowledge records that its followers, which do not
 //! know it either, fetch from it. One of those followers leads next and has the records. In this case, I44 fails.
+
+use ottla_link::simulation::Rule;
 
 /// A fault that a test builds in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Hash)]
@@ -76,6 +78,12 @@ pub enum Fault {
     /// Machines that lost power may be back before the replica that kept everything. This turns off no rule of the product, but a
     /// condition in `docs/guarantees.md`.
     CompleteReplicaIsLate,
+    /// After a crash, a transaction that has ended counts as open until the high watermark moves.
+    UnstableAfterCrash,
+    /// A leader refuses a batch for a moment, and then calls the next one out of order.
+    ForgetsRefusals,
+    /// A leader that may have been replaced tells where the log ends.
+    TellsEndWithoutLease,
 }
 
 impl Fault {
@@ -124,10 +132,40 @@ impl Fault {
         Self::KeepsOldCheckpoints,
     ];
 
+    /// Faults that brokers once had, in the code around the state machines.
+    pub const MENDED: [Self; 3] =
+        [Self::UnstableAfterCrash, Self::ForgetsRefusals, Self::TellsEndWithoutLease];
+
+    /// The switch inside a broker that builds this fault in. `None`: the simulation does it from outside.
+    pub fn broken_rule(self) -> Option<Rule> {
+        Some(match self {
+            Self::NoVerification => Rule::Verification,
+            Self::ReadsUnstable => Rule::StableReads,
+            Self::DecidesAlone => Rule::CommitBeforeReply,
+            Self::LoadsUncommitted => Rule::CommitAfterLoad,
+            Self::RefusesEarly => Rule::CommitBeforeRefusal,
+            Self::AnswersWithoutLease => Rule::LeaseForAnswers,
+            Self::NoSyncAfterRecovery => Rule::SyncAfterRecovery,
+            Self::LeavesStrays => Rule::SetStraysAside,
+            Self::ServesAnyCopy => Rule::ServeFullestCopy,
+            Self::MakesNoWay => Rule::MakeWay,
+            Self::KeepsOldCheckpoints => Rule::ForgetStaleNames,
+            Self::UnstableAfterCrash => Rule::StableFromStart,
+            Self::ForgetsRefusals => Rule::RefuseInOrder,
+            Self::TellsEndWithoutLease => Rule::LeaseForEnds,
+            _ => return None,
+        })
+    }
+
     /// All of them.
     pub fn all() -> impl Iterator<Item = Self> {
         let others = Self::OF_TRANSACTIONS.into_iter().chain(Self::OF_GROUPS).chain(Self::OF_ADMINISTRATORS);
-        Self::ALL.into_iter().chain(Self::OF_DISKS).chain(Self::OF_PROPERTIES).chain(others)
+        Self::ALL
+            .into_iter()
+            .chain(Self::OF_DISKS)
+            .chain(Self::OF_PROPERTIES)
+            .chain(others)
+            .chain(Self::MENDED)
     }
 
     /// The fault of this name.

@@ -1,13 +1,12 @@
-//! Simulates whole clusters in one thread, with the same state machines that the servers run.
+//! Simulates whole clusters in one thread, with the code that the servers run (`docs/adr/004-simulation.md`).
 //!
 //! | module | contents |
 //! |---|---|
-//! | [`log`], [`replica`], [`metadata`] | replacements for the code that uses files and sockets: a log, a replica, the controller |
+//! | [`metadata`] | the controller's decisions, without Raft |
+//! | [`log`], [`replica`] | a replica without files, which the exploration can clone |
 //! | [`fault`] | rules that a test can turn off, to prove that the checkers notice |
 //! | [`exhaustive`] | tries every order of events for one partition with three replicas, up to a limit |
-//! | [`cluster`] | brokers, controllers, clients, network and disks, with random faults from a seed |
-//!
-//! Nothing here has its own clock, threads or randomness.
+//! | [`cluster`] | real brokers among simulated controllers, clients, network and disks, with random faults from a seed |
 
 pub mod cluster;
 pub mod exhaustive;

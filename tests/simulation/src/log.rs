@@ -55,11 +55,6 @@ impl<P: Clone> ReplicaLog<P> {
         self.synced_end
     }
 
-    /// After a crash, a process only knows that the records before its last checkpoint are on disk.
-    pub fn forget_syncs_after(&mut self, checkpoint: i64) {
-        self.synced_end = self.synced_end.min(checkpoint);
-    }
-
     fn at(&self, offset: i64) -> usize {
         usize::try_from(offset.clamp(self.start, self.end()) - self.start).unwrap_or(0)
     }

@@ -1,20 +1,25 @@
 //! Runs many seeds.
 
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod c_library;
+mod trace;
+
 use std::process::ExitCode;
 use std::time::Instant;
 
 use ottla_simulation::cluster::plan::Family;
-use ottla_simulation::cluster::{self, Outcome};
+use ottla_simulation::cluster::{self, Outcome, system};
 use ottla_simulation::exhaustive::{explore, explore_behind, histories, scenarios, tell};
 use ottla_simulation::fault::Fault;
 
 const USAGE: &str = "usage: ottla-simulation [--fault NAME] ...
   --explore STATES          every order of events, so many states of each scenario and behind each history's beginning
   --seeds COUNT [--from N] [--family NAME]  simulated clusters with faults, one a seed; without a name of all families
-  --seed N [--family NAME] [--trace] [--history]  one of them again; with what happens, or with its history as lines of JSON
+  --seed N [--family NAME] [--trace] [--history] [--json]  one of them again; with what happens, its history or its outcome
   --faults                  which rule that is switched off is noticed how fast
 families: plain, transactions, disks, groups, administrators, copies, reuse, outages, clients, properties, recovery,
-  and the ambushes deposed, overslept, relapse, echo, wiped, latefetch, latemarker, handover, farewell";
+  restart, and the ambushes deposed, overslept, relapse, echo, wiped, latefetch, latemarker, handover, farewell, undecided,
+  latecomer, lonely";
 
 struct Arguments(Vec<String>);
 
@@ -57,14 +62,7 @@ fn main() -> ExitCode {
         let runs = families.into_iter().map(|family| run_seeds(family, from, count, arguments.fault()));
         runs.fold(true, |is_good, one| is_good & one)
     } else if let Some(seed) = arguments.number("--seed") {
-        let outcome = cluster::run(families[0], seed, arguments.fault(), arguments.has("--trace"));
-        if arguments.has("--history") {
-            for event in &outcome.history {
-                println!("{}", serde_json::to_string(event).unwrap_or_default());
-            }
-        }
-        eprintln!("{}", line(&outcome));
-        outcome.problem.is_none()
+        run_seed(families[0], seed, &arguments)
     } else if arguments.has("--faults") {
         try_faults()
     } else {
@@ -72,6 +70,32 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     };
     if is_good { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+fn run_seed(family: Family, seed: u64, arguments: &Arguments) -> bool {
+    let print = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        system::note_problem(panic.to_string());
+        print(panic);
+    }));
+    if arguments.has("--trace") {
+        tracing::subscriber::set_global_default(trace::Trace).expect("nothing else shows log lines");
+    }
+    let outcome = cluster::run(family, seed, arguments.fault(), arguments.has("--trace"));
+    if arguments.has("--history") {
+        for event in &outcome.history {
+            println!("{}", serde_json::to_string(event).unwrap_or_default());
+        }
+    }
+    if arguments.has("--json") {
+        println!("{}", serde_json::to_string(&outcome).unwrap_or_default());
+    }
+    eprintln!("{}", line(&outcome));
+    outcome.problem.is_none()
+}
+
+fn run_apart(family: Family, seed: u64, fault: Fault) -> Outcome {
+    cluster::run_apart(&std::env::current_exe().expect("cannot find this program"), family, seed, fault)
 }
 
 fn explore_all(states_max: usize, fault: Fault) -> bool {
@@ -106,7 +130,7 @@ fn run_seeds(family: Family, from: u64, count: u64, fault: Fault) -> bool {
     let began = Instant::now();
     let (mut failed, mut total) = (0u64, [0u64; 9]);
     for seed in from..from + count {
-        let outcome = cluster::run(family, seed, fault, false);
+        let outcome = run_apart(family, seed, fault);
         if outcome.problem.is_some() {
             failed += 1;
             if failed <= 20 {
@@ -172,8 +196,7 @@ fn try_faults() -> bool {
             }
         }
         for family in Family::all() {
-            let found = (0..SEEDS_MAX)
-                .find_map(|seed| Some((seed, cluster::run(family, seed, fault, false).problem?)));
+            let found = (0..SEEDS_MAX).find_map(|seed| Some((seed, run_apart(family, seed, fault).problem?)));
             if let Some((seed, problem)) = found {
                 println!("  family {}, seed {seed}: {problem}", family.name());
                 is_found = true;

@@ -7,7 +7,10 @@ use bytes::Bytes;
 use ottla_metadata::decide::{
     self, RegistrationDecision, Situation, default_features, elect_leaderless, rebalance_preferred,
 };
-use ottla_metadata::image::{BrokerEpoch, BrokerId, LogIndex, MetadataImage, PartitionImage, TopicId};
+use ottla_metadata::image::{
+    BrokerEpoch, BrokerId, LogIndex, MetadataDelta, MetadataImage, PartitionImage, TopicId,
+};
+use ottla_metadata::internal_topics::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use ottla_proto::controller as proto;
 use ottla_proto::controller::command::Command;
 use ottla_proto::controller::command_reply::Reply;
@@ -23,8 +26,13 @@ use crate::replica::Role;
 /// The topic of all simulations.
 pub const TOPIC: &str = "simulated";
 
+/// A run numbers its partitions through these topics, as far as it has them.
+pub const TOPICS: [&str; 3] = [TOPIC, TRANSACTION_STATE, CONSUMER_OFFSETS];
+/// The listener of all brokers.
+pub const LISTENER: &str = "PLAINTEXT";
+
 /// The cluster's id.
-const CLUSTER: &str = "simulation";
+pub const CLUSTER: &str = "simulation";
 
 /// What a controller decides with.
 #[derive(Debug, Clone, Default)]
@@ -32,21 +40,6 @@ pub struct Controller {
     properties: BTreeMap<String, String>,
     /// Brokers say what their logs hold when they are back.
     shows_logs: bool,
-}
-
-/// What a broker says of a replica's log.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ToldLog {
-    /// Partition of the topic.
-    pub partition: i32,
-    /// Of the partition, as the broker knows it.
-    pub leader_epoch: i32,
-    /// Of the last record; -1: there is none.
-    pub last_epoch: i32,
-    /// Its next offset.
-    pub log_end: i64,
-    /// Nothing is missing, as far as the broker knows.
-    pub is_whole: bool,
 }
 
 /// A leader's proposal as it is on its way.
@@ -101,16 +94,26 @@ impl Controller {
         let mut image = Arc::new(MetadataImage::default());
         image = commit(&image, &first);
         for broker in brokers {
-            let decision = self.register(&image, *broker, 0, -1, false);
+            let decision = self.register(&image, *broker, (0, -1), &[], false);
             image = commit(&image, &decision.unwrap_or_default());
             let epoch = broker_epoch(&image, *broker);
             image = commit(&image, &self.unfence(&image, *broker, epoch));
         }
+        self.with_topic(&image, TOPIC, partitions)
+    }
+
+    /// The image with one more topic.
+    pub fn with_topic(
+        &self,
+        image: &Arc<MetadataImage>,
+        name: &str,
+        partitions: &[Vec<i32>],
+    ) -> Arc<MetadataImage> {
         let assignments = (0..)
             .zip(partitions)
             .map(|(partition, replicas)| proto::ReplicaAssignment { partition, replicas: replicas.clone() });
         let topic = proto::NewTopic {
-            name: TOPIC.to_owned(),
+            name: name.to_owned(),
             partitions: -1,
             replication_factor: -1,
             assignments: assignments.collect(),
@@ -118,9 +121,8 @@ impl Controller {
         };
         let command =
             Command::CreateTopics(proto::CreateTopics { validate_only: false, topics: vec![topic] });
-        let records = decide::decide(self.situation(&image), &command).map(|decision| decision.records);
-        let image = commit(&image, &records.unwrap_or_default());
-        assert!(topic_id(&image).is_some(), "the simulated topic was not created");
+        let image = commit(image, &self.decide(image, &command).0);
+        assert!(image.topic_by_name(name).is_some(), "{name} was not created");
         image
     }
 
@@ -129,13 +131,13 @@ impl Controller {
         &self,
         image: &MetadataImage,
         broker: i32,
-        incarnation: u64,
-        previous_epoch: i64,
+        (incarnation, previous_epoch): (u64, i64),
+        directories: &[Uuid],
         is_held: bool,
     ) -> Option<Vec<MetadataRecord>> {
         let endpoint = records::Endpoint {
-            name: "PLAINTEXT".to_owned(),
-            host: "localhost".to_owned(),
+            name: LISTENER.to_owned(),
+            host: broker.to_string(),
             port: 9092,
             security_protocol: "PLAINTEXT".to_owned(),
         };
@@ -144,6 +146,7 @@ impl Controller {
             broker_id: broker,
             incarnation_id: Bytes::copy_from_slice(incarnation.as_bytes()),
             endpoints: vec![endpoint],
+            log_directories: directories.iter().map(|id| Bytes::copy_from_slice(id.as_bytes())).collect(),
             last_stop: if self.shows_logs { LastStop::Unclean } else { LastStop::Unspecified }.into(),
             features: ottla_metadata::features::own_ranges(),
             ..Default::default()
@@ -219,49 +222,27 @@ impl Controller {
         (decision.records, answer)
     }
 
-    /// An administrator wants something.
-    pub fn administer(&self, image: &MetadataImage, command: &Command) -> Vec<MetadataRecord> {
+    /// A command of a broker or an administrator: the records, and the reply that they make true.
+    pub fn decide(
+        &self,
+        image: &MetadataImage,
+        command: &Command,
+    ) -> (Vec<MetadataRecord>, proto::CommandReply) {
         // Each topic gets an id of its own.
         let situation = Situation { seed: image.index().0.unsigned_abs(), ..self.situation(image) };
-        decide::decide(situation, command).map(|decision| decision.records).unwrap_or_default()
-    }
-
-    /// A broker says what its logs hold.
-    pub fn report(
-        &self,
-        image: &MetadataImage,
-        broker: i32,
-        epoch: i64,
-        logs: &[ToldLog],
-    ) -> Vec<MetadataRecord> {
-        let Some(topic) = topic_id(image) else { return Vec::new() };
-        let log = |told: &ToldLog| proto::ReplicaLog {
-            topic_id: Bytes::copy_from_slice(topic.0.as_bytes()),
-            partition: told.partition,
-            leader_epoch: told.leader_epoch,
-            last_epoch: told.last_epoch,
-            log_end: told.log_end,
-            is_whole: told.is_whole,
-        };
-        let logs = logs.iter().map(log).collect();
-        let command = Command::ReportLogs(proto::ReportLogs { broker_id: broker, broker_epoch: epoch, logs });
-        decide::decide(self.situation(image), &command).map(|decision| decision.records).unwrap_or_default()
-    }
-
-    /// A block of producer ids for a broker: the first of them.
-    pub fn producer_ids(
-        &self,
-        image: &MetadataImage,
-        broker: i32,
-        epoch: i64,
-    ) -> Option<(Vec<MetadataRecord>, i64, i32)> {
-        let command = Command::AllocateProducerIds(proto::AllocateProducerIds {
-            broker_id: broker,
-            broker_epoch: epoch,
-        });
-        let decision = decide::decide(self.situation(image), &command).ok()?;
-        let Reply::AllocateProducerIds(reply) = decision.reply else { return None };
-        Some((decision.records, reply.first_producer_id, reply.count))
+        match decide::decide(situation, command) {
+            Ok(decision) => {
+                (decision.records, proto::CommandReply { reply: Some(decision.reply), ..Default::default() })
+            }
+            Err(refusal) => {
+                let failure = proto::Failure {
+                    error_code: refusal.code.code().into(),
+                    message: refusal.message,
+                    ..Default::default()
+                };
+                (Vec::new(), proto::CommandReply { failure: Some(failure), ..Default::default() })
+            }
+        }
     }
 }
 
@@ -305,11 +286,13 @@ fn record(record: Record) -> MetadataRecord {
 
 /// The image after one more entry; the same image if there is nothing to write.
 pub fn commit(image: &Arc<MetadataImage>, records: &[MetadataRecord]) -> Arc<MetadataImage> {
-    if records.is_empty() {
-        return Arc::clone(image);
-    }
+    if records.is_empty() { Arc::clone(image) } else { apply(image, records).0 }
+}
+
+/// The image after one more entry, and what has changed.
+pub fn apply(image: &MetadataImage, records: &[MetadataRecord]) -> (Arc<MetadataImage>, MetadataDelta) {
     match image.apply(LogIndex(image.index().0 + 1), records) {
-        Ok((next, _)) => Arc::new(next),
+        Ok((next, delta)) => (Arc::new(next), delta),
         Err(error) => panic!("the controller decided what cannot be applied: {error}"),
     }
 }
@@ -319,9 +302,10 @@ pub fn topic_id(image: &MetadataImage) -> Option<TopicId> {
     image.topic_by_name(TOPIC).map(|topic| topic.id)
 }
 
-/// A partition of the simulated topic.
+/// A partition, by its number in [`TOPICS`].
 pub fn partition(image: &MetadataImage, index: i32) -> Option<&PartitionImage> {
-    image.partition(topic_id(image)?, index)
+    let topics = TOPICS.into_iter().filter_map(|name| image.topic_by_name(name));
+    topics.flat_map(|topic| &topic.partitions).nth(usize::try_from(index).ok()?).map(Arc::as_ref)
 }
 
 /// The epoch of a broker; -1: not registered.

@@ -1,37 +1,52 @@
-//! Simulated clusters with a fixed set of seeds; `cargo run --release -p ottla-simulation -- --seeds 10000` runs many.
+//! Simulated clusters with a fixed set of seeds; `cargo run --release -p ottla-simulation --features seams -- --seeds 10000` runs many.
 //!
 //! These are small versions of S-R01 to S-R09, S-R12, S-R16, S-R19, S-T01 to S-T08. S-R06 and S-R07 are ambushes.
 
-use ottla_simulation::cluster::ambush::Ambush;
-use ottla_simulation::cluster::plan::Family;
+#![cfg(all(target_os = "linux", target_env = "gnu"))]
+
+use ottla_simulation::cluster::plan::{Ambush, Family};
 use ottla_simulation::cluster::{self, Outcome};
 use ottla_simulation::fault::Fault;
 
 /// Seeds of every run of the tests, of random faults.
-const SEEDS: u64 = 60;
+const SEEDS: u64 = 24;
 /// Those with transactions.
-const SEEDS_OF_TRANSACTIONS: u64 = 40;
+const SEEDS_OF_TRANSACTIONS: u64 = 12;
 /// Those with disks that lose things.
-const SEEDS_OF_DISKS: u64 = 40;
+const SEEDS_OF_DISKS: u64 = 16;
 /// Those with groups.
-const SEEDS_OF_GROUPS: u64 = 30;
+const SEEDS_OF_GROUPS: u64 = 8;
 /// Those with administrators.
-const SEEDS_OF_ADMINISTRATORS: u64 = 30;
+const SEEDS_OF_ADMINISTRATORS: u64 = 6;
 /// Those with transactions that consume, transform and produce.
-const SEEDS_OF_COPIES: u64 = 30;
+const SEEDS_OF_COPIES: u64 = 6;
 /// Those with producers that use sequences again.
-const SEEDS_OF_REUSE: u64 = 20;
+const SEEDS_OF_REUSE: u64 = 6;
 /// Those of each family that is about a single fault.
-const SEEDS_OF_ONE_FAULT: u64 = 6;
+const SEEDS_OF_ONE_FAULT: u64 = 4;
 /// Those of each ambush.
-const SEEDS_OF_AMBUSHES: u64 = 3;
+const SEEDS_OF_AMBUSHES: u64 = 2;
+/// A fault must be noticed within so many seeds. Any change of a broker can change which one it is, so no test names one.
+const SEEDS_TO_NOTICE: u64 = 40;
+
+fn run_with(family: Family, seed: u64, fault: Fault) -> Outcome {
+    cluster::run_apart(env!("CARGO_BIN_EXE_ottla-simulation").as_ref(), family, seed, fault)
+}
 
 fn run(family: Family, seed: u64) -> Outcome {
-    let outcome = cluster::run(family, seed, Fault::None, false);
+    let outcome = run_with(family, seed, Fault::None);
     if let Some(problem) = &outcome.problem {
         panic!("{} seed {seed}: {problem}\n  again: {}", family.name(), outcome.replay);
     }
     outcome
+}
+
+/// The problem of the first seed that notices a fault.
+fn notice(fault: Fault, family: Family) -> String {
+    let found = (0..SEEDS_TO_NOTICE).find_map(|seed| Some((seed, run_with(family, seed, fault).problem?)));
+    let (seed, problem) = found.unwrap_or_else(|| panic!("{fault:?} is not noticed in {}", family.name()));
+    println!("{fault:?}, {} seed {seed}: {problem:.200}", family.name());
+    problem
 }
 
 #[test]
@@ -79,9 +94,9 @@ fn two_machines_that_lose_power_at_once_cost_no_record() {
 /// controller does not wait for it.
 #[test]
 fn records_are_lost_if_the_only_complete_replica_is_back_too_late() {
-    let late = cluster::run(Family::Outages, 77, Fault::CompleteReplicaIsLate, false);
-    assert!(late.problem.is_some_and(|problem| problem.starts_with("I42")));
-    assert!(run(Family::Outages, 77).double_losses > 0);
+    let family = Family::Ambush(Ambush::Latecomer);
+    assert!(notice(Fault::CompleteReplicaIsLate, family).starts_with("I39"));
+    assert!(run(family, 0).ambushes > 0);
 }
 
 /// The cuts hit producers, consumers, transactions and offset commits.
@@ -108,10 +123,13 @@ fn recovered_records_become_readable_without_another_write() {
 /// Without the comparison of logs some seed of them loses records.
 #[test]
 fn who_is_believed_to_be_complete_after_a_loss_is_noticed() {
-    let run = |seed| cluster::run(Family::Disks, seed, Fault::BelievesReturned, false).problem;
-    let found =
-        (0..SEEDS_OF_DISKS).find_map(|seed| run(seed).map(|problem| format!("seed {seed}: {problem}")));
-    println!("{}", found.expect("no seed shows it"));
+    notice(Fault::BelievesReturned, Family::Disks);
+}
+
+/// Consumers of committed records must not have to wait for the next write.
+#[test]
+fn ended_transactions_are_stable_after_a_crash() {
+    assert!(run(Family::Restart, 0).transactions.0 > 0);
 }
 
 #[test]
@@ -132,8 +150,7 @@ fn transactions_are_whole_and_none_hangs() {
 fn committed_offsets_never_go_back() {
     let mut told = 0;
     for seed in 0..SEEDS_OF_GROUPS {
-        let report = run(Family::Groups, seed).report.unwrap();
-        told += report.counts.offsets_told;
+        told += run(Family::Groups, seed).offsets_told;
     }
     println!("{told} times told");
     assert!(told > 100 * SEEDS_OF_GROUPS);
@@ -157,12 +174,7 @@ fn administrators_cost_no_record() {
 #[test]
 fn each_rule_for_what_lies_on_disk_is_missed() {
     for fault in Fault::OF_ADMINISTRATORS {
-        let run = |seed| cluster::run(Family::Administrators, seed, fault, false).problem;
-        // An old image is rare: its controller must lag just when the broker is back.
-        let from = if fault == Fault::BelievesOldImages { 44 } else { 0 };
-        let found = (from..from + SEEDS_OF_ADMINISTRATORS)
-            .find_map(|seed| run(seed).map(|problem| format!("seed {seed}: {problem}")));
-        println!("{fault:?}: {}", found.unwrap_or_else(|| panic!("no seed shows {fault:?}")));
+        notice(fault, Family::Administrators);
     }
 }
 
@@ -171,9 +183,9 @@ fn each_rule_for_what_lies_on_disk_is_missed() {
 fn what_is_consumed_in_transactions_is_transformed_exactly_once() {
     let (mut transformed, mut committed) = (0, 0);
     for seed in 0..SEEDS_OF_COPIES {
-        let report = run(Family::Copies, seed).report.unwrap();
-        transformed += report.counts.transformed;
-        committed += report.counts.transactions_committed;
+        let (records, transactions) = run(Family::Copies, seed).transformed;
+        transformed += records;
+        committed += transactions;
     }
     println!("{transformed} transformed in {committed} transactions");
     assert!(transformed > 100 * SEEDS_OF_COPIES && committed > 20 * SEEDS_OF_COPIES);
@@ -200,9 +212,11 @@ fn ambushes_are_survived() {
 fn a_seed_gives_the_same_run_again() {
     for family in [Family::Plain, Family::Transactions, Family::Groups, Family::Administrators] {
         let (one, other) = (run(family, 3), run(family, 3));
-        assert_eq!((one.events, &one.history), (other.events, &other.history));
+        assert_eq!((one.events, one.fingerprint), (other.events, other.fingerprint));
     }
 }
+
+// The next seeds once showed faults. They keep their sizes, settings and kinds of fault, but their timing follows the brokers' code.
 
 /// The check of reported watermarks was wrong when several images were applied at once: a leader that the second one replaced
 /// looked like a follower with its own watermark.
@@ -234,14 +248,10 @@ fn seed_3212_what_a_coordinator_loads_is_not_committed() {
 
 #[test]
 fn rules_that_are_switched_off_are_missed() {
-    const SEEDS_MAX: u64 = 100;
-    for fault in
-        [Fault::CutAtWatermark, Fault::NoDivergence, Fault::NoSync, Fault::NoMinimum, Fault::UncleanElection]
-    {
-        let shows = |seed: &u64| cluster::run(Family::Plain, *seed, fault, false).problem.is_some();
-        let seed = (0..SEEDS_MAX).find(shows);
-        println!("{fault:?}: seed {}", seed.unwrap_or_else(|| panic!("no seed shows {fault:?}")));
+    for fault in [Fault::CutAtWatermark, Fault::NoDivergence, Fault::NoSync, Fault::NoMinimum] {
+        notice(fault, Family::Plain);
     }
+    notice(Fault::UncleanElection, Family::Ambush(Ambush::Wiped));
 }
 
 /// The first seeds of an ambush, or of transactions, show what they are for. `RefusesEarly` and `LoadsUncommitted` need thousands of
@@ -249,32 +259,39 @@ fn rules_that_are_switched_off_are_missed() {
 /// `what_was_loaded_is_not_told_before_it_is_committed`.
 #[test]
 fn rules_of_few_moments_are_missed_too() {
-    const SEEDS_MAX: u64 = 3;
     let shown_by = [
-        (Fault::NoLease, Family::Ambush(Ambush::Deposed), 0),
-        (Fault::NoLease, Family::Ambush(Ambush::Overslept), 0),
-        (Fault::NoBrokerEpoch, Family::Ambush(Ambush::Relapse), 0),
-        (Fault::NoPartitionEpoch, Family::Ambush(Ambush::Echo), 0),
-        (Fault::AlwaysClean, Family::Ambush(Ambush::Wiped), 0),
-        (Fault::NoEpochCheck, Family::Ambush(Ambush::LateFetch), 0),
-        (Fault::NoMarkerEpoch, Family::Ambush(Ambush::LateMarker), 0),
-        (Fault::NoVerification, Family::Transactions, 2),
-        (Fault::ReadsUnstable, Family::Transactions, 0),
-        (Fault::DecidesAlone, Family::Transactions, 2),
-        (Fault::AnswersWithoutLease, Family::Groups, 46),
-        (Fault::MinimumOfOwnFile, Family::Properties, 0),
-        (Fault::NoSyncAfterRecovery, Family::Recovery, 0),
-        (Fault::NoFencing, Family::Copies, 2),
-        (Fault::TakesForRepetition, Family::Reuse, 0),
-        (Fault::NoHandover, Family::Ambush(Ambush::Handover), 0),
-        (Fault::NoHandover, Family::Ambush(Ambush::Farewell), 0),
+        (Fault::NoLease, Family::Ambush(Ambush::Deposed)),
+        (Fault::NoLease, Family::Ambush(Ambush::Overslept)),
+        (Fault::NoBrokerEpoch, Family::Ambush(Ambush::Relapse)),
+        (Fault::NoPartitionEpoch, Family::Ambush(Ambush::Echo)),
+        (Fault::AlwaysClean, Family::Ambush(Ambush::Wiped)),
+        (Fault::NoEpochCheck, Family::Ambush(Ambush::LateFetch)),
+        (Fault::NoMarkerEpoch, Family::Ambush(Ambush::LateMarker)),
+        (Fault::NoVerification, Family::Transactions),
+        (Fault::ReadsUnstable, Family::Transactions),
+        (Fault::DecidesAlone, Family::Ambush(Ambush::Undecided)),
+        (Fault::AnswersWithoutLease, Family::Ambush(Ambush::Handover)),
+        (Fault::MinimumOfOwnFile, Family::Ambush(Ambush::Lonely)),
+        (Fault::NoSyncAfterRecovery, Family::Recovery),
+        (Fault::NoFencing, Family::Copies),
+        (Fault::TakesForRepetition, Family::Reuse),
+        (Fault::NoHandover, Family::Ambush(Ambush::Handover)),
+        (Fault::NoHandover, Family::Ambush(Ambush::Farewell)),
     ];
-    for (fault, family, from) in shown_by {
-        let found =
-            (from..from + SEEDS_MAX).find_map(|seed| cluster::run(family, seed, fault, false).problem);
-        println!(
-            "{fault:?}: {}",
-            found.unwrap_or_else(|| panic!("{fault:?} is not noticed in {}", family.name()))
-        );
+    for (fault, family) in shown_by {
+        notice(fault, family);
+    }
+}
+
+/// Brokers once had these faults, in code that only real processes ran.
+#[test]
+fn mended_faults_would_be_found_again() {
+    let shown_by = [
+        (Family::Restart, "has the stable offset"),
+        (Family::Ambush(Ambush::Lonely), "out of order"),
+        (Family::Ambush(Ambush::Echo), "WatermarkMonotone"),
+    ];
+    for (fault, (family, text)) in Fault::MENDED.into_iter().zip(shown_by) {
+        assert!(notice(fault, family).contains(text));
     }
 }

@@ -1,19 +1,22 @@
 //! Administrators create topics, add partitions, move replicas, delete topics and create them again with the same name.
 //! Meanwhile, brokers are down, are killed, or start with an old image. As long as a replica stays on a broker, it may not lose a
-//! record.
+//! committed record.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
 
-use bytes::Bytes;
-use ottla_metadata::image::{MetadataImage, TopicImage};
+use ottla_link::Clock;
+use ottla_log::directory;
+use ottla_metadata::image::MetadataImage;
+use ottla_partitions::{Partition, PartitionId, ReplicaManager, Waiter};
 use ottla_proto::controller as proto;
 use ottla_proto::controller::command::Command;
 
-use super::broker::Outbox;
-use super::broker::shelf::{End, Key, all_given};
+use super::batch::{Batch, Kind};
+use super::host::{Host, disk};
 use super::random::Random;
-use super::{Cluster, Event, at};
-use crate::metadata::{TOPIC, broker_epoch, is_eligible};
+use super::system::copy_files;
 
 /// Topics that come and go.
 const NAMES: [&str; 3] = ["comes", "goes", "again"];
@@ -21,6 +24,8 @@ const NAMES: [&str; 3] = ["comes", "goes", "again"];
 const PARTITIONS_MAX: u64 = 4;
 /// Between two things that are done.
 const PAUSE_US: (u64, u64) = (10_000, 300_000);
+/// In a thousand steps that can change a disk, so many end the process if they do.
+const CRASHES: u64 = 40;
 
 /// What administrators want of the controllers.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,30 +38,27 @@ pub enum Work {
     Grow(&'static str, i32),
     /// Name, partition, replicas.
     Move(&'static str, i32, Vec<i32>),
-    /// Leaders take all replicas that are well into their ISRs: moves end so.
-    TakeIn,
 }
 
 impl Work {
     fn draw(random: &mut Random, brokers: i32) -> Self {
         let name = random.pick(&NAMES).copied().unwrap_or(NAMES[0]);
         let mut number = |low, high| i32::try_from(random.between(low, high)).unwrap_or(1);
-        match number(0, 14) {
+        match number(0, 9) {
             0..=3 => Self::Create(name, number(1, PARTITIONS_MAX), number(1, 3)),
             4..=5 => Self::Delete(name),
             6 => Self::Grow(name, number(2, PARTITIONS_MAX)),
-            7..=9 => {
+            _ => {
                 let (first, count) = (number(0, 9), number(1, 3));
                 let replicas = (0..count).map(|at| (first + at) % brokers + 1).collect();
                 Self::Move(name, number(0, PARTITIONS_MAX - 1), replicas)
             }
-            _ => Self::TakeIn,
         }
     }
 
     /// As the controllers are asked.
-    pub fn commands(&self, image: &MetadataImage) -> Vec<Command> {
-        let command = match self {
+    pub fn command(&self) -> Command {
+        match self {
             Self::Create(name, partitions, replicas) => {
                 let topic = proto::NewTopic {
                     name: (*name).to_owned(),
@@ -90,147 +92,195 @@ impl Work {
                     partitions: vec![target],
                 })
             }
-            Self::TakeIn => {
-                let topics = image.topics().filter(|topic| &*topic.name != TOPIC);
-                return topics.flat_map(|topic| take_in(image, topic)).collect();
-            }
-        };
-        vec![command]
+        }
     }
 }
 
-fn take_in(image: &MetadataImage, topic: &TopicImage) -> Vec<Command> {
-    let mut commands = Vec::new();
-    for (index, partition) in (0..).zip(&topic.partitions) {
-        let Some(leader) = partition.leader else { continue };
-        let well = partition.replicas.iter().filter(|id| is_eligible(image, id.0, -1));
-        let isr: Vec<_> = well
-            .map(|id| proto::IsrMember { broker_id: id.0, broker_epoch: broker_epoch(image, id.0) })
-            .collect();
-        if isr.len() <= partition.isr.len() {
-            continue;
-        }
-        let alteration = proto::PartitionAlteration {
-            topic_id: Bytes::copy_from_slice(topic.id.0.as_bytes()),
-            partition: index,
-            leader_epoch: partition.leader_epoch.0,
-            partition_epoch: partition.partition_epoch.0,
-            isr,
-            recovering: false,
-        };
-        commands.push(Command::AlterPartitions(proto::AlterPartitions {
-            broker_id: leader.0,
-            broker_epoch: broker_epoch(image, leader.0),
-            partitions: vec![alteration],
-        }));
-    }
-    commands
+/// What a replica must still have.
+#[derive(Debug)]
+struct Held {
+    /// Since this image, its broker has had it without a break.
+    since: i64,
+    /// The highest high watermark that it has had since.
+    committed_end: i64,
+}
+
+/// What the leaders of a partition have done with it.
+#[derive(Debug, Default, Clone, Copy)]
+struct Written {
+    end: i64,
+    deleted_before: i64,
 }
 
 /// See the module.
 #[derive(Debug)]
 pub struct Administrators {
     random: Random,
-    /// Since which image a broker has had a replica without a break.
-    had_since: BTreeMap<(i32, Key), i64>,
-    /// Committed images that are in it.
+    /// By broker and partition.
+    held: BTreeMap<(i32, PartitionId), Held>,
+    written: BTreeMap<PartitionId, Written>,
+    /// Committed images that are in `held`.
     seen: usize,
     /// Replicas that there were.
     pub replicas: u64,
 }
 
+/// A broker's replicas of the topics that come and go.
+fn replicas_of(host: &Host) -> Vec<Arc<Partition>> {
+    let mut all = host.replicas().map(ReplicaManager::partitions).unwrap_or_default();
+    all.retain(|replica| NAMES.contains(&&**replica.topic()));
+    all.sort_by_key(|replica| replica.id());
+    all
+}
+
+/// Where an administrator keeps copies of a broker's replicas.
+fn backups_of(host: &Host) -> PathBuf {
+    host.settings.disk.with_extension("backups")
+}
+
 impl Administrators {
     /// Of a seed.
     pub fn new(seed: u64) -> Self {
-        Self { random: Random::new(seed, 12), had_since: BTreeMap::new(), seen: 0, replicas: 0 }
+        Self {
+            random: Random::new(seed, 12),
+            held: BTreeMap::new(),
+            written: BTreeMap::new(),
+            seen: 0,
+            replicas: 0,
+        }
     }
-}
 
-impl Cluster {
-    /// Somebody does something.
-    pub(super) fn administrate(&mut self) {
-        let brokers = self.plan.brokers;
-        let Some(administrators) = &mut self.administrators else { return };
-        let random = &mut administrators.random;
-        let pause = random.between(PAUSE_US.0, PAUSE_US.1);
-        let broker = i32::try_from(random.between(1, u64::from(brokers.unsigned_abs()))).unwrap_or(1);
-        if random.chance(200) {
-            // On the broker itself.
-            self.brokers[at(broker)].shelf.begin_move(random);
-        } else {
-            let work = Work::draw(random, brokers);
-            if self.trace {
-                eprintln!("{:>10} us  {work:?}", self.agenda.now_us());
+    /// How long it takes until somebody does the next thing.
+    pub(super) fn pause_us(&mut self) -> u64 {
+        self.random.between(PAUSE_US.0, PAUSE_US.1)
+    }
+
+    /// What somebody asks the controllers for.
+    pub(super) fn work(&mut self, brokers: i32) -> Work {
+        Work::draw(&mut self.random, brokers)
+    }
+
+    /// If the process is to end in the middle of its next work: after how many changes of its disk.
+    pub(super) fn crash_after(&mut self) -> Option<u64> {
+        // After the first one, a new replica has a directory but no topic id.
+        let changes = self.random.pick(&[0, 1, 1, 1, 2, 3]).copied();
+        changes.filter(|_| self.random.chance(CRASHES))
+    }
+
+    /// Writes to the partitions that a broker leads, and sometimes deletes their records. Sometimes a replica moves to the other log
+    /// directory, or somebody makes a copy of it.
+    pub(super) fn use_replicas(&mut self, host: &Host) {
+        let replicas = replicas_of(host);
+        for replica in replicas.iter().filter(|replica| replica.is_leader()) {
+            let written = self.written.entry(replica.id()).or_default();
+            if self.random.chance(150)
+                && let Ok((_, start)) = replica.as_leader().delete_records(-1, &Waiter::new(1))
+            {
+                written.deleted_before = written.deleted_before.max(start);
             }
-            let mut out = Vec::new();
-            self.quorum.administer(self.agenda.now_us(), &work, &mut out);
-            self.execute_quorum(out);
+            let batch = Batch {
+                producer_id: -1,
+                producer_epoch: -1,
+                sequence: -1,
+                writer: 0,
+                number: 0,
+                kind: Kind::Plain,
+            };
+            if let Ok(appended) = replica.as_leader().append(batch.encode(), 1, Clock::wall_ms()) {
+                written.end = written.end.max(appended.last_offset + 1);
+            }
         }
-        self.schedule(pause, Event::Administrate);
-    }
-
-    /// A broker writes to its replicas.
-    pub(super) fn write_to_shelf(&mut self, id: i32) {
-        let Some(administrators) = &mut self.administrators else { return };
-        let broker = &mut self.brokers[at(id)];
-        let image = broker.image();
-        broker.shelf.write(&image, id, &mut administrators.random);
-        if administrators.random.chance(400) {
-            broker.shelf.end_moves();
-        }
-    }
-
-    /// A broker has a new image.
-    pub(super) fn apply_to_shelf(&mut self, id: i32, image: &MetadataImage, out: &mut Outbox) {
-        let (is_mended, fault) = (self.is_mended, self.fault);
-        let Some(administrators) = &mut self.administrators else { return };
-        let random = &mut administrators.random;
-        let broker = &mut self.brokers[at(id)];
-        if !is_mended && random.chance(100) {
-            broker.shelf.ends_after = Some(random.below(4));
-        }
-        let applied = broker.shelf.apply(id, broker.epoch, image, fault);
-        broker.shelf.ends_after = None;
-        match applied {
-            Ok(()) => self.check_shelf(id),
-            Err(End::Killed) => self.kill(id, false),
-            Err(End::Failed(why)) => out.problems.push(format!("broker {id} ends: {why}")),
+        let (Some(manager), Some(replica)) = (host.replicas(), self.random.pick(&replicas)) else { return };
+        let name = directory::partition_directory_name(replica.topic(), replica.index());
+        if self.random.chance(100) {
+            let to = self.random.pick(&host.settings.replica.log_dirs).and_then(|path| path.to_str());
+            let _ = manager.move_replica(replica.topic(), replica.index(), to.unwrap_or_default());
+        } else if self.random.chance(100) && replica.log_dir().path().join(&name).is_dir() {
+            let backup = backups_of(host).join(&name);
+            disk::remove(&backup);
+            copy_files(&replica.log_dir().path().join(&name), &backup);
         }
     }
 
-    fn check_shelf(&mut self, id: i32) {
-        let stray = self.brokers[at(id)].shelf.stray();
-        let problem = stray.map(|stray| format!("I36: broker {id}: {stray}"));
-        let problem = problem.or_else(|| self.check_replicas(Some(id)));
-        if let Some(problem) = problem {
-            self.judge.problem.get_or_insert(problem);
+    /// While a broker is down, somebody puts the old copies of its replicas into the other log directory.
+    pub(super) fn restore_backups(host: &Host) {
+        for backup in directory::scan(&backups_of(host)).unwrap_or_default() {
+            let name = directory::partition_directory_name(&backup.topic, backup.partition);
+            let places = host.settings.replica.log_dirs.iter().map(|log_dir| log_dir.join(&name));
+            let (taken, free): (Vec<_>, Vec<_>) = places.partition(|place| place.exists());
+            if let ([_], [free]) = (&taken[..], &free[..]) {
+                copy_files(&backup.path, free);
+            }
         }
+        disk::remove(&backups_of(host));
     }
 
-    /// What is wrong with the replicas of a broker, or of all.
-    pub(super) fn check_replicas(&mut self, only: Option<i32>) -> Option<String> {
-        let administrators = self.administrators.as_mut()?;
-        for image in &self.quorum.entries()[administrators.seen..] {
-            let given = all_given(image, self.plan.brokers);
-            administrators.had_since.retain(|replica, _| given.contains(replica));
+    /// Takes note of the committed images.
+    fn follow(&mut self, images: &[Arc<MetadataImage>]) {
+        for image in &images[self.seen..] {
+            let mut given = BTreeSet::new();
+            for topic in NAMES.iter().filter_map(|name| image.topic_by_name(name)) {
+                for (index, partition) in (0..).zip(&topic.partitions) {
+                    let id = PartitionId { topic_id: topic.id.0, index };
+                    given.extend(partition.replicas.iter().map(|broker| (broker.0, id)));
+                }
+            }
+            self.held.retain(|replica, _| given.contains(replica));
             for replica in given {
-                administrators.had_since.entry(replica).or_insert_with(|| {
-                    administrators.replicas += 1;
-                    image.index().0
+                self.held.entry(replica).or_insert_with(|| {
+                    self.replicas += 1;
+                    Held { since: image.index().0, committed_end: 0 }
                 });
             }
         }
-        administrators.seen = self.quorum.entries().len();
-        for ((broker, key), since) in &administrators.had_since {
-            if only.is_none_or(|only| only == *broker)
-                && let Err(problem) = self.brokers[at(*broker)].shelf.check(*key, *since)
+        self.seen = images.len();
+    }
+
+    /// I36: what is wrong with the replicas of a broker.
+    pub(super) fn check(&mut self, host: &Host, images: &[Arc<MetadataImage>]) -> Result<(), String> {
+        self.follow(images);
+        let Some(manager) = host.replicas().filter(|_| host.applied.is_some()) else { return Ok(()) };
+        let applied = manager.image().index().0;
+        // The broker may not know yet that it has a replica, or has it again.
+        for ((_, id), held) in
+            self.held.iter_mut().filter(|(key, held)| key.0 == host.id && held.since <= applied)
+        {
+            let written = self.written.get(id).copied().unwrap_or_default();
+            let view = manager.by_id(*id).map(|replica| replica.view());
+            let problem = match view.filter(|view| !view.is_offline) {
+                None => "it is not served".to_owned(),
+                Some(view) if view.log_end_offset > written.end => {
+                    "it has records of an earlier topic of its name".to_owned()
+                }
+                Some(view) if view.log_start_offset > written.deleted_before => {
+                    format!(
+                        "it begins at offset {}, but only {} were deleted",
+                        view.log_start_offset, written.deleted_before
+                    )
+                }
+                Some(view) if view.log_end_offset < held.committed_end => {
+                    format!("it ends at offset {}, but had {}", view.log_end_offset, held.committed_end)
+                }
+                Some(view) => {
+                    held.committed_end = held.committed_end.max(view.high_watermark);
+                    continue;
+                }
+            };
+            return Err(format!(
+                "I36: broker {}, topic {}, partition {}: {problem}",
+                host.id, id.topic_id, id.index
+            ));
+        }
+        for found in
+            host.settings.replica.log_dirs.iter().flat_map(|path| directory::scan(path).unwrap_or_default())
+        {
+            if matches!(found.kind, directory::Kind::Partition)
+                && let Ok(Some(topic_id)) = directory::read_topic_id(&found.path)
+                && manager.by_id(PartitionId { topic_id, index: found.partition }).is_none()
             {
-                return Some(format!(
-                    "I36: broker {broker}, topic {}, partition {}: {problem}",
-                    key.0.0, key.1
-                ));
+                return Err(format!("I36: broker {}: {} is left", host.id, found.path.display()));
             }
         }
-        None
+        Ok(())
     }
 }

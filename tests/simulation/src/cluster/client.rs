@@ -39,8 +39,8 @@ pub enum ClientTimer {
 /// What comes out of a step.
 #[derive(Debug, Default)]
 pub struct ClientOutbox {
-    /// Messages; with a number they arrive in the order of sending among those with the same number.
-    pub sends: Vec<(Node, Node, Message, Option<u64>)>,
+    /// Messages: from whom, and to whom.
+    pub sends: Vec<(Node, Node, Message)>,
     /// Timers.
     pub timers: Vec<(u64, ClientTimer)>,
 }
@@ -193,10 +193,12 @@ impl Clients {
         self.readers.iter().all(|reader| ends.get(reader.partition).is_some_and(|end| reader.offset >= *end))
     }
 
+    fn any_broker(&mut self) -> i32 {
+        i32::try_from(self.random.between(1, u64::from(self.brokers.unsigned_abs()))).unwrap_or(1)
+    }
+
     fn ask_for_leaders(&mut self, from: Node, out: &mut ClientOutbox) {
-        let broker =
-            i32::try_from(self.random.between(1, u64::from(self.brokers.unsigned_abs()))).unwrap_or(1);
-        out.sends.push((from, broker, Message::Metadata, None));
+        out.sends.push((from, self.any_broker(), Message::Metadata));
     }
 
     /// Something is due.
@@ -231,13 +233,15 @@ impl Clients {
             ClientTimer::Look => {
                 let partition = self.random.below(self.partitions as u64);
                 let at = usize::try_from(partition).unwrap_or(0);
-                let (leader, epoch) = self.leaders[at];
+                // Some ask any broker and name no epoch, as clients with old metadata do.
+                let (leader, epoch) =
+                    if self.random.chance(500) { (self.any_broker(), -1) } else { self.leaders[at] };
                 if leader >= 0 {
                     self.next_op += 1;
                     self.looks.push((self.next_op, now_us, epoch));
                     let index = i32::try_from(at).unwrap_or(0);
                     let look = Message::Look { id: self.next_op, partition: index, leader_epoch: epoch };
-                    out.sends.push((LOOKER, leader, look, None));
+                    out.sends.push((LOOKER, leader, look));
                 }
                 if self.looks.len() > 16 {
                     self.looks.remove(0);
@@ -322,7 +326,7 @@ impl Clients {
         let id = (connection, lane.requests);
         let batch = record.batch.clone();
         let produce = Message::Produce { id, partition: index, batch, transaction: None };
-        out.sends.push((from, leader, produce, Some(connection)));
+        out.sends.push((from, leader, produce));
     }
 
     fn failed(
@@ -367,8 +371,7 @@ impl Clients {
             return;
         }
         let goes_elsewhere = self.follower_reads && self.random.chance(500);
-        let any = i32::try_from(self.random.between(1, u64::from(self.brokers.unsigned_abs()))).unwrap_or(1);
-        let to = if goes_elsewhere { any } else { leader };
+        let to = if goes_elsewhere { self.any_broker() } else { leader };
         let own = &mut self.readers[reader];
         own.poll += 1;
         (own.is_waiting, own.asked_us, own.asked) = (true, now_us, to);
@@ -377,11 +380,10 @@ impl Clients {
             partition: i32::try_from(own.partition).unwrap_or(0),
             offset: own.offset,
             leader_epoch,
-            allow_follower: self.follower_reads,
             committed: own.committed,
         };
         out.timers.push((REQUEST_TIMEOUT_US, ClientTimer::PollTimeout(reader, own.poll)));
-        out.sends.push((from, to, read, None));
+        out.sends.push((from, to, read));
     }
 
     /// What somebody knows of leaders.

@@ -1,14 +1,14 @@
-//! The messages between nodes.
+//! The messages between nodes. Brokers send each other Kafka frames; `host/requests.rs` turns those of clients into such frames.
 
+use bytes::Bytes;
 use ottla_coordinator::transaction::{Command, Reply};
-use ottla_replica::IsrAnswer;
+use ottla_proto::controller::{CommandReply, command};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
+use uuid::Uuid;
 
 use super::batch::Batch;
 use crate::log::Entry;
-use crate::metadata::{Proposal, ToldLog};
-use crate::replica::{FetchAnswer, FetchRequest};
 
 /// A broker's sign of life.
 #[derive(Debug, Clone)]
@@ -23,6 +23,23 @@ pub struct HeartbeatRequest {
     pub wants_shut_down: bool,
     /// On its own clock.
     pub sent_at_ms: u64,
+}
+
+/// The controller's answer.
+#[derive(Debug, Clone)]
+pub struct HeartbeatReply {
+    /// Of which registration: it comes on the connection of that process.
+    pub epoch: i64,
+    /// As asked.
+    pub sent_at_ms: u64,
+    /// It may not serve.
+    pub is_fenced: bool,
+    /// Its process may end.
+    pub should_shut_down: bool,
+    /// Counted from the sending.
+    pub lease_ms: u64,
+    /// What the controller had applied.
+    pub metadata_index: i64,
 }
 
 /// Why a client's request was not carried out.
@@ -44,34 +61,17 @@ pub enum Problem {
     NotInTransaction,
 }
 
-/// A leader asks the coordinator of a transaction whether a partition is part of it (KIP-890).
+/// A transactional producer.
 #[derive(Debug, Clone)]
-pub struct Question {
-    /// Partition of the coordinator's log.
-    pub coordinator: i32,
+pub struct Producer {
     /// Whose transaction.
     pub transactional_id: Text,
-    /// The producer.
-    pub producer_id: i64,
+    /// Its producer id.
+    pub id: i64,
     /// Its epoch.
-    pub producer_epoch: i16,
-    /// The partition.
-    pub partition: i32,
-    /// Add it (transactions version 2), or else only look.
-    pub add: bool,
-}
-
-/// A coordinator has a marker written.
-#[derive(Debug, Clone)]
-pub struct MarkerRequest {
-    /// Partition to write it to.
-    pub partition: i32,
-    /// The marker.
-    pub batch: Batch,
-    /// Transactions version 2.
-    pub raises_epoch: bool,
-    /// When the end was decided.
-    pub decided_ms: i64,
+    pub epoch: i16,
+    /// It speaks transactions version 2.
+    pub is_version_2: bool,
 }
 
 /// A message.
@@ -80,20 +80,7 @@ pub enum Message {
     /// Broker to controller.
     Heartbeat(HeartbeatRequest),
     /// Its answer.
-    HeartbeatReply {
-        /// Of which registration: it comes on the connection of that process.
-        epoch: i64,
-        /// As asked.
-        sent_at_ms: u64,
-        /// It may not serve.
-        is_fenced: bool,
-        /// Its process may end.
-        should_shut_down: bool,
-        /// Counted from the sending.
-        lease_ms: u64,
-        /// What the controller had applied.
-        metadata_index: i64,
-    },
+    HeartbeatReply(HeartbeatReply),
     /// The broker's registration is void.
     RegisterAgain,
     /// Ask another one.
@@ -104,13 +91,8 @@ pub enum Message {
         incarnation: u64,
         /// Of the clean shutdown before; -1: there was none.
         marker: i64,
-    },
-    /// A broker reports what its logs contain, until its image no longer asks for it.
-    Report {
-        /// Of its registration.
-        epoch: i64,
-        /// The logs.
-        logs: Vec<ToldLog>,
+        /// Its log directories.
+        directories: Vec<Uuid>,
     },
     /// It is registered.
     Registered {
@@ -119,53 +101,43 @@ pub enum Message {
         /// Its epoch.
         epoch: i64,
     },
-    /// A leader asks for an ISR.
-    Alter {
+    /// A broker's command for the active controller.
+    Command {
         /// Names the answer.
         id: u64,
         /// What it asks for.
-        proposal: Proposal,
+        command: command::Command,
     },
     /// The answer.
-    Altered {
+    Decided {
         /// As asked.
         id: u64,
-        /// The answer.
-        answer: IsrAnswer,
+        /// `None`: this controller is not the active one.
+        reply: Option<CommandReply>,
     },
-    /// A follower's fetch.
-    Fetch {
-        /// Names the answer.
-        id: u64,
-        /// Of the topic.
-        partition: i32,
-        /// What it asks.
-        request: FetchRequest,
+    /// A broker's request to another one.
+    Request {
+        /// Names the connection.
+        connection: u64,
+        /// Without its length.
+        frame: Bytes,
     },
-    /// The leader's answer.
-    Fetched {
+    /// The response.
+    Response {
         /// As asked.
-        id: u64,
-        /// Of the topic.
-        partition: i32,
-        /// Under which epoch it was asked.
-        leader_epoch: i32,
-        /// The answer.
-        answer: FetchAnswer<Batch>,
+        connection: u64,
+        /// With its length.
+        frame: Bytes,
     },
-    /// A leader asks one that led before whether it knows.
-    AskPredecessor {
-        /// Of the topic.
-        partition: i32,
-        /// In which it leads.
-        leader_epoch: i32,
+    /// A broker closes a connection that it has opened.
+    HangUp {
+        /// Which one.
+        connection: u64,
     },
-    /// The answer of who does.
-    PredecessorKnows {
-        /// Of the topic.
-        partition: i32,
-        /// As asked.
-        leader_epoch: i32,
+    /// A broker learns that a connection that it has opened is broken.
+    Reset {
+        /// Which one.
+        connection: u64,
     },
     /// A client asks who leads.
     Metadata,
@@ -179,8 +151,8 @@ pub enum Message {
         partition: i32,
         /// The record.
         batch: Batch,
-        /// Of a transaction: the partition of its coordinator's log, its transactional id, whether it is of version 2.
-        transaction: Option<(i32, Text, bool)>,
+        /// Of a transaction: its transactional id, and whether it is of version 2.
+        transaction: Option<(Text, bool)>,
     },
     /// The answer: the offset, or what was wrong.
     Produced {
@@ -203,8 +175,6 @@ pub enum Message {
         offset: i64,
         /// The leader epoch that the client knows.
         leader_epoch: i32,
-        /// A follower may answer.
-        allow_follower: bool,
         /// Only what is committed: up to the last stable offset.
         committed: bool,
     },
@@ -239,8 +209,6 @@ pub enum Message {
     Transaction {
         /// Names the answer.
         id: u64,
-        /// Partition of the coordinator's log.
-        coordinator: i32,
         /// What it asks.
         command: Command,
     },
@@ -250,20 +218,6 @@ pub enum Message {
         id: u64,
         /// The answer.
         reply: Reply,
-    },
-    /// A leader asks a transaction coordinator.
-    Ask {
-        /// Names the answer.
-        id: u64,
-        /// What it asks.
-        question: Question,
-    },
-    /// The answer.
-    Asked {
-        /// As asked.
-        id: u64,
-        /// The answer.
-        error: ErrorCode,
     },
     /// A client commits an offset of a group.
     CommitOffset {
@@ -289,51 +243,36 @@ pub enum Message {
         group: u32,
         /// The offset.
         offset: i64,
-        /// Of which transaction; the partition is that of the committed offsets.
-        question: Question,
+        /// Whose transaction.
+        producer: Producer,
     },
     /// A client asks where a group will go on, whatever becomes of transactions.
-    AskStableOffset {
-        /// Names the answer.
-        id: u64,
-        /// The group.
-        group: u32,
-    },
-    /// The answer; -1: nothing is committed.
-    ToldStableOffset {
-        /// As asked.
-        id: u64,
-        /// The answer.
-        offset: Result<i64, ErrorCode>,
-    },
-    /// A client asks where a group is.
     AskOffset {
         /// Names the answer.
         id: u64,
         /// The group.
         group: u32,
     },
-    /// The answer; none: it does not coordinate the group. -1: nothing is committed.
+    /// The answer; none: ask again, maybe elsewhere. -1: nothing is committed.
     ToldOffset {
         /// As asked.
         id: u64,
         /// The answer.
         offset: Option<i64>,
     },
-    /// A transaction coordinator has a marker written.
-    WriteMarker {
-        /// Names the answer.
-        id: u64,
-        /// What is to be written.
-        request: MarkerRequest,
-    },
-    /// The answer.
-    MarkerWritten {
-        /// As asked.
-        id: u64,
-        /// The answer.
-        error: ErrorCode,
-    },
+}
+
+impl Message {
+    /// The connection whose order it keeps. Every other message travels alone.
+    pub fn connection(&self) -> Option<u64> {
+        match self {
+            Self::Request { connection, .. }
+            | Self::Response { connection, .. }
+            | Self::HangUp { connection } => Some(*connection),
+            Self::Produce { id, .. } | Self::Produced { id, .. } => Some(id.0),
+            _ => None,
+        }
+    }
 }
 
 /// What a consumer is told.

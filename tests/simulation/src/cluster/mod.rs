@@ -1,4 +1,4 @@
-//! A whole cluster in one thread: brokers, controllers, clients, and a network and disks that fail, all controlled by one seed.
+//! A whole cluster in one thread: real brokers (`host`) among simulated controllers and clients, with a network and disks that fail.
 //!
 //! Time is simulated: the next event comes from a queue, and its results go back into the queue. Nothing else happens, so a seed
 //! always gives the same run. After a time with faults, everything is repaired. Then the cluster must become quiet with every
@@ -7,11 +7,12 @@
 
 pub mod administrators;
 mod agenda;
-pub mod ambush;
+mod ambush;
 pub mod batch;
-pub mod broker;
 pub mod client;
+mod connections;
 mod deliver;
+mod host;
 pub mod isolation;
 mod judge;
 pub mod message;
@@ -23,26 +24,28 @@ mod processes;
 pub mod quorum;
 pub mod random;
 mod run;
+mod scripts;
 mod setup;
+pub mod system;
 pub mod transactor;
+mod trap;
 mod trouble;
-
-use std::collections::BTreeMap;
 
 use self::administrators::Administrators;
 use self::agenda::Agenda;
-use self::ambush::Trap;
-use self::broker::{Broker, Outbox, Timer};
 use self::client::{ClientOutbox, ClientTimer, Clients};
+use self::connections::Connections;
+use self::host::{Host, Outbox, Timer};
 use self::judge::Judge;
 use self::message::Message;
-use self::network::{CLIENTS, CONTROLLERS, Network, Node};
+use self::network::{CONTROLLERS, Network, Node};
 use self::places::{PLACES, Places, PlacesOutbox, PlacesTimer};
 use self::plan::Plan;
 use self::quorum::{Output, Quorum};
 use self::random::Random;
-pub use self::run::{Outcome, run};
+pub use self::run::{Outcome, run, run_apart};
 use self::transactor::{TransactorOutbox, TransactorTimer, Transactors};
+use self::trap::Trap;
 use self::trouble::Cure;
 use crate::fault::Fault;
 
@@ -66,17 +69,7 @@ enum Event {
     Cure(Cure),
 }
 
-/// A producer's connection.
-#[derive(Debug)]
-struct Connection {
-    process: (Node, u64),
-    /// Of the last message to the broker, and to the client.
-    arrivals: [u64; 2],
-    is_broken: bool,
-}
-
 /// The cluster.
-#[derive(Debug)]
 struct Cluster {
     plan: Plan,
     agenda: Agenda<Event>,
@@ -84,7 +77,7 @@ struct Cluster {
     trouble: Random,
     network: Network,
     quorum: Quorum,
-    brokers: Vec<Broker>,
+    brokers: Vec<Host>,
     clients: Clients,
     transactors: Option<Transactors>,
     places: Option<Places>,
@@ -95,7 +88,7 @@ struct Cluster {
     trap: Option<Trap>,
     /// Brokers that hear nothing of the metadata.
     frozen: Vec<i32>,
-    connections: BTreeMap<u64, Connection>,
+    connections: Connections,
     is_mended: bool,
     trace: bool,
 }
@@ -109,11 +102,10 @@ impl Cluster {
     fn new(plan: Plan, fault: Fault, trace: bool) -> Self {
         let (controller, first) = setup::first_controller(&plan, fault);
         let ids: Vec<i32> = (1..=plan.brokers).collect();
-        let settings = |id| setup::settings_of(id, &plan, &first, fault, trace);
         let mut random = Random::new(plan.seed, 5);
         let brokers = ids
             .iter()
-            .map(|id| Broker::new(*id, settings(*id), plan.controllers, random.below(1_000)))
+            .map(|id| Host::new(setup::settings_of(*id, &plan, &first, fault, random.below(1_000))))
             .collect();
         let mut out = ClientOutbox::default();
         let clients = Clients::new(&plan, &mut out);
@@ -136,7 +128,7 @@ impl Cluster {
             judge: Judge::new(plan.all_partitions()),
             trap: None,
             frozen: Vec::new(),
-            connections: BTreeMap::new(),
+            connections: Connections::default(),
             is_mended: false,
             trace,
             plan,
@@ -159,7 +151,7 @@ impl Cluster {
         cluster
     }
 
-    fn broker(&mut self, id: i32) -> &mut Broker {
+    fn broker(&mut self, id: i32) -> &mut Host {
         &mut self.brokers[at(id)]
     }
 
@@ -171,51 +163,41 @@ impl Cluster {
         self.agenda.schedule(after_us, event);
     }
 
-    fn start_broker(&mut self, id: i32) {
-        let mut out = Outbox::default();
-        self.broker(id).start(&mut out);
-        self.execute_broker(id, out);
-    }
-
     // --- outputs ---
 
-    fn send(&mut self, from: Node, to: Node, message: Message, order: Option<u64>) {
-        let connection = match (&message, order) {
-            (Message::Produced { id, .. }, _) => Some(id.0),
-            (_, order) => order,
-        };
-        let incarnation = self.incarnation(to);
+    fn send(&mut self, from: Node, to: Node, message: Message) {
         if self.trap.as_mut().is_some_and(|trap| trap.keeps(from, to, &message, &self.brokers)) {
             return;
         }
-        if let Some(connection) = connection {
-            // A connection is to one process; what is lost on it, or finds another process, breaks it.
-            let process = if to < CONTROLLERS { (to, incarnation) } else { (from, self.incarnation(from)) };
-            let known = self.connections.entry(connection).or_insert(Connection {
-                process,
-                arrivals: [0, 0],
-                is_broken: false,
-            });
-            known.is_broken |= known.process != process;
-            if known.is_broken {
-                return;
+        let (now_us, incarnation) = (self.now_us(), self.incarnation(to));
+        let mut at_us = self.network.delay_us(from, to).map(|delay_us| now_us + delay_us);
+        if let Some(connection) = message.connection() {
+            if matches!(message, Message::Request { .. } | Message::Produce { .. }) {
+                self.connections.open(connection, from, (to, incarnation));
+            }
+            at_us = at_us.and_then(|at_us| self.connections.arrival_us(connection, to, at_us));
+            if at_us.is_none() {
+                self.break_connection(connection);
             }
         }
-        let delay = self.network.delay_us(from, to);
-        if let Some(connection) = connection.and_then(|connection| self.connections.get_mut(&connection)) {
-            let Some(delay) = delay else {
-                connection.is_broken = true;
-                return;
-            };
-            // It arrives in the order of sending.
-            let now_us = self.agenda.now_us();
-            let arrival = &mut connection.arrivals[usize::from(to >= CLIENTS)];
-            *arrival = (*arrival).max(now_us + delay);
-            let delay = *arrival - now_us;
-            self.schedule(delay, Event::Deliver { from, to, incarnation, message: Box::new(message) });
-        } else if let Some(delay) = delay {
-            self.schedule(delay, Event::Deliver { from, to, incarnation, message: Box::new(message) });
+        if let Some(at_us) = at_us {
+            self.schedule(
+                at_us - now_us,
+                Event::Deliver { from, to, incarnation, message: Box::new(message) },
+            );
         }
+    }
+
+    /// A broker learns soon that its connection is broken, or after a timeout if the network is cut. Clients have their own timeouts.
+    fn break_connection(&mut self, connection: u64) {
+        let Some((to, from)) = self.connections.cut(connection).filter(|(caller, _)| *caller < CONTROLLERS)
+        else {
+            return;
+        };
+        let after_us =
+            self.random.between(1_000, if self.network.connects(from, to) { 50_000 } else { 2_000_000 });
+        let message = Box::new(Message::Reset { connection });
+        self.schedule(after_us, Event::Deliver { from, to, incarnation: self.incarnation(to), message });
     }
 
     fn incarnation(&self, node: Node) -> u64 {
@@ -223,28 +205,21 @@ impl Cluster {
     }
 
     fn execute_broker(&mut self, id: i32, out: Outbox) {
-        for problem in out.problems {
-            self.judge.problem.get_or_insert(problem);
+        let (host, sent) = (&self.brokers[at(id)], out.sends.iter().map(|(_, message)| message));
+        self.judge.note(system::take_problem().map_or(Ok(()), Err));
+        self.judge.check(self.agenda.now_us(), self.quorum.latest(), host, sent);
+        let incarnation = host.incarnation;
+        for (to, message) in out.sends {
+            self.send(id, to, message);
         }
-        for (from, to, message) in out.sends {
-            self.judge.check_lease(self.quorum.latest(), id, &message);
-            self.send(from, to, message, None);
-        }
-        let incarnation = self.brokers[at(id)].incarnation;
         for (after, timer) in out.timers {
             self.schedule(after, Event::Broker(id, incarnation, timer));
-        }
-        for note in out.notes {
-            eprintln!("{:>10} us  broker {id}: {note}", self.now_us());
-        }
-        for advanced in out.advanced {
-            self.judge.compare(self.quorum.latest(), &self.brokers[at(id)], advanced);
         }
     }
 
     fn execute_clients(&mut self, out: ClientOutbox) {
-        for (from, to, message, order) in out.sends {
-            self.send(from, to, message, order);
+        for (from, to, message) in out.sends {
+            self.send(from, to, message);
         }
         for (after, timer) in out.timers {
             self.schedule(after, Event::Client(timer));
@@ -257,8 +232,8 @@ impl Cluster {
             // What one client knows of a later leader the others know.
             self.clients.hear_of(transactors.leaders());
         }
-        for (from, to, message, order) in out.sends {
-            self.send(from, to, message, order);
+        for (from, to, message) in out.sends {
+            self.send(from, to, message);
         }
         for (after, timer) in out.timers {
             self.schedule(after, Event::Transactor(timer));
@@ -270,7 +245,7 @@ impl Cluster {
             self.clients.history.append(&mut places.history);
         }
         for (to, message) in out.sends {
-            self.send(PLACES, to, message, None);
+            self.send(PLACES, to, message);
         }
         for (after, timer) in out.timers {
             self.schedule(after, Event::Places(timer));
@@ -280,7 +255,7 @@ impl Cluster {
     fn execute_quorum(&mut self, out: Vec<Output>) {
         for output in out {
             match output {
-                Output::Send(from, to, message) => self.send(from, to, message, None),
+                Output::Send(from, to, message) => self.send(from, to, message),
                 Output::Later(after, member, term) => self.schedule(after, Event::EntryThrough(member, term)),
                 Output::Barrier(after, member, term) => self.schedule(after, Event::Barrier(member, term)),
             }

@@ -44,7 +44,7 @@ impl Oracle {
                     ));
                 }
             }
-            Kind::Plain | Kind::Coordinator(_) | Kind::Offsets(_) => {}
+            Kind::Plain | Kind::Coordinator => {}
         }
         Ok(())
     }

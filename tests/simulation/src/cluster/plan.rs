@@ -1,7 +1,6 @@
 //! Chooses the parameters of a run from its seed: the size of the cluster, its settings, and how bad the network and the disks
 //! are.
 
-use super::ambush::Ambush;
 use super::network::{CONTROLLERS, Node};
 use super::random::Random;
 
@@ -102,6 +101,8 @@ pub enum Family {
     Properties,
     /// With `flush.messages=1`, all brokers are killed after the last write.
     Recovery,
+    /// Transactions, and all brokers are killed when the cluster has come to rest.
+    Restart,
     /// An ambush.
     Ambush(Ambush),
 }
@@ -122,6 +123,7 @@ impl Family {
             Self::Clients,
             Self::Properties,
             Self::Recovery,
+            Self::Restart,
         ];
         random.into_iter().chain(ambushes).collect()
     }
@@ -140,8 +142,61 @@ impl Family {
             Self::Clients => "clients".to_owned(),
             Self::Properties => "properties".to_owned(),
             Self::Recovery => "recovery".to_owned(),
+            Self::Restart => "restart".to_owned(),
             Self::Ambush(ambush) => format!("{ambush:?}").to_lowercase(),
         }
+    }
+}
+
+/// What is laid; `scripts.rs` has the moves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Ambush {
+    /// See the scripts.
+    Deposed,
+    /// See the scripts.
+    Overslept,
+    /// See the scripts.
+    Relapse,
+    /// See the scripts.
+    Echo,
+    /// See the scripts.
+    Wiped,
+    /// See the scripts.
+    LateFetch,
+    /// See the scripts.
+    LateMarker,
+    /// See the scripts.
+    Handover,
+    /// See the scripts.
+    Farewell,
+    /// See the scripts.
+    Undecided,
+    /// See the scripts.
+    Latecomer,
+    /// See the scripts.
+    Lonely,
+}
+
+impl Ambush {
+    /// All of them.
+    pub const ALL: [Self; 12] = [
+        Self::Deposed,
+        Self::Overslept,
+        Self::Relapse,
+        Self::Echo,
+        Self::Wiped,
+        Self::LateFetch,
+        Self::LateMarker,
+        Self::Handover,
+        Self::Farewell,
+        Self::Undecided,
+        Self::Latecomer,
+        Self::Lonely,
+    ];
+
+    /// Whether it is laid for the partition of committed offsets.
+    pub(crate) fn is_of_groups(self) -> bool {
+        matches!(self, Self::Handover | Self::Farewell)
     }
 }
 
@@ -224,9 +279,19 @@ impl Plan {
                 weights: vec![(Trouble::Kill, 1)],
                 ..plan.with_failing_disks()
             },
-            Family::Ambush(Ambush::LateMarker) => {
-                plan.with_ambush(Ambush::LateMarker).with_transactions().with_steady_producers()
+            Family::Restart => {
+                Self { fault_ms: 2_000, weights: Vec::new(), ..plan.with_failing_disks().with_transactions() }
             }
+            Family::Ambush(ambush @ (Ambush::LateMarker | Ambush::Undecided)) => {
+                let plan = plan.with_ambush(ambush).with_transactions().with_steady_producers();
+                // A late marker takes less than a second.
+                Self { fault_ms: if ambush == Ambush::LateMarker { 4_000 } else { plan.fault_ms }, ..plan }
+            }
+            // On a slow network, several batches of a producer are on their way when the ISR is large enough again.
+            Family::Ambush(Ambush::Lonely) => {
+                Self { partitions: 3, delay_us: (1_000, 40_000), ..plan.with_ambush(Ambush::Lonely) }
+            }
+            Family::Ambush(Ambush::Latecomer) => plan.with_failing_disks().with_ambush(Ambush::Latecomer),
             // Leases are longer than the time that a follower may lag: a follower that does not fetch leaves the ISR before its
             // lease ends.
             Family::Ambush(ambush) if ambush.is_of_groups() => {
@@ -251,9 +316,14 @@ impl Plan {
         self.partitions + self.transactions.as_ref().map_or(0, |transactions| transactions.coordinators)
     }
 
+    /// Whether the properties files of the nodes differ.
+    pub fn has_different_files(&self) -> bool {
+        matches!(self.family, Family::Properties | Family::Ambush(Ambush::Lonely))
+    }
+
     /// `min.insync.replicas` in a node's properties file. The first controller creates the cluster, so its value counts.
     pub fn minimum_in_file(&self, node: Node) -> usize {
-        if self.family != Family::Properties || node == CONTROLLERS {
+        if !self.has_different_files() || node == CONTROLLERS {
             return self.min_insync_replicas;
         }
         let mut random = Random::new(self.seed, 1_000 + u64::from(node.unsigned_abs()));
@@ -263,7 +333,7 @@ impl Plan {
     /// The command that runs it again.
     pub fn replay(&self) -> String {
         format!(
-            "cargo run --release -p ottla-simulation -- --family {} --seed {} --trace",
+            "cargo run --release -p ottla-simulation --features seams -- --family {} --seed {} --trace",
             self.family.name(),
             self.seed
         )
@@ -364,6 +434,7 @@ impl Plan {
             is_version_2: true,
             successors: 0,
             timeout_ms: 10_000,
+            coordinators: 1,
             ..transactions
         };
         Self { transactions: self.transactions.map(steady), ..self }
@@ -381,7 +452,7 @@ impl Plan {
             // Who is behind for a moment stays in the ISR.
             lag_ms_max: random.between(3_000, 5_000),
             session_timeout_ms: random.between(1_500, 2_500),
-            fault_ms: random.between(40_000, 60_000),
+            fault_ms: random.between(25_000, 35_000),
             loss: 0,
             weights: Vec::new(),
             ambush: Some(ambush),

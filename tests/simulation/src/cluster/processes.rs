@@ -1,9 +1,13 @@
-//! The processes of brokers: which ones live, and how they end.
+//! The processes of brokers: which ones live, and how they start and end.
 
+use super::administrators::Administrators;
 use super::network::{CONTROLLERS, Node};
 use super::trouble::Cure;
 use super::{Cluster, Event, at};
 use crate::metadata;
+
+/// The last few batches of a log.
+pub(super) const TAIL_BYTES: u64 = 400;
 
 impl Cluster {
     pub(super) fn nodes(&self) -> Vec<Node> {
@@ -14,7 +18,7 @@ impl Cluster {
     pub(super) fn is_live(&self, id: i32) -> bool {
         let (image, broker) = (self.quorum.latest(), &self.brokers[at(id)]);
         // Its registration must be the present process's: else the image tells of the one before.
-        broker.is_up && !metadata::is_fenced(image, id) && metadata::broker_epoch(image, id) == broker.epoch
+        broker.is_up() && !metadata::is_fenced(image, id) && metadata::broker_epoch(image, id) == broker.epoch
     }
 
     /// All nodes are alive, and every partition has all its replicas in sync: replicas that lost data have it again.
@@ -29,44 +33,49 @@ impl Cluster {
 
     /// The process ends without a word; with `loses_power` the disk keeps the synced part and some of the rest.
     pub(super) fn kill(&mut self, id: i32, loses_power: bool) {
-        if !self.brokers[at(id)].is_up {
+        if !self.brokers[at(id)].is_up() {
             return;
         }
-        let mut random = self.trouble.clone();
-        self.trouble.draw();
         if self.trace {
             eprintln!("{:>10} us  broker {id} ends, power lost: {loses_power}", self.now_us());
         }
-        self.end_process(id, |synced_end, end| {
-            loses_power.then(|| {
-                let lost = random.below(u64::try_from(end - synced_end).unwrap_or(0) + 1);
-                end - i64::try_from(lost).unwrap_or(0)
-            })
-        });
+        self.end_process(id, false);
+        if loses_power {
+            // A broker cannot notice a loss that lies behind its last checkpoint.
+            let lost_max = if self.trouble.chance(500) { TAIL_BYTES } else { u64::MAX };
+            self.brokers[at(id)]
+                .lose_power(|unsynced| unsynced - self.trouble.between(0, unsynced.min(lost_max)));
+        }
         let after = self.trouble.between(50_000, 8_000_000);
         self.schedule(after, Event::Cure(Cure::Start(id)));
     }
 
-    /// The process ends; `cut` says what is left of logs, by what is synced and what there is.
-    pub(super) fn end_process(&mut self, id: i32, cut: impl FnMut(i64, i64) -> Option<i64>) {
-        let epoch = self.brokers[at(id)].epoch;
-        self.broker(id).stop(false, cut);
-        self.broker(id).paused_until_us = 0;
-        self.note_end(id, epoch);
-    }
-
     /// A controlled shutdown is through.
     pub(super) fn stop_cleanly(&mut self, id: i32) {
-        let epoch = self.brokers[at(id)].epoch;
-        self.broker(id).stop(true, |_, _| None);
-        self.note_end(id, epoch);
+        self.end_process(id, true);
         let after = self.trouble.between(50_000, 3_000_000);
         self.schedule(after, Event::Cure(Cure::Start(id)));
     }
 
-    fn note_end(&mut self, id: i32, epoch: i64) {
-        // All clients of the process see their connection break.
+    /// The process ends, and all its connections break.
+    pub(super) fn end_process(&mut self, id: i32, is_clean: bool) {
+        let host = &mut self.brokers[at(id)];
+        host.enter(self.agenda.now_us());
+        host.stop(is_clean);
+        let epoch = host.epoch;
+        for connection in self.connections.to((id, host.incarnation)) {
+            self.break_connection(connection);
+        }
         let after = self.trouble.between(500, 50_000);
         self.schedule(after, Event::SessionBroken(id, epoch));
+    }
+
+    /// A process starts, unless one runs.
+    pub(super) fn start_broker(&mut self, id: i32) {
+        if !self.brokers[at(id)].is_up() {
+            Administrators::restore_backups(&self.brokers[at(id)]);
+            let latest = self.quorum.latest().clone();
+            self.step(id, |host| host.start(&latest));
+        }
     }
 }

@@ -1,28 +1,42 @@
 //! One run from its start to its report: a time with faults, the repair, and the checks when the cluster has become quiet.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::path::Path;
+use std::process::Command;
+
+use ottla_link::simulation;
 use ottla_verify::{Checker, Header, Invariant, Report, State, Topic, VERSION, Verdict};
+use serde::{Deserialize, Serialize};
 
 use super::ambush::AmbushState;
+use super::host::{Host, Seams};
+use super::message::Message;
 use super::plan::{Family, Plan};
 use super::trouble::Troubles;
-use super::{Cluster, Event, at};
+use super::{Cluster, Event, at, system};
 use crate::fault::Fault;
 use crate::metadata;
 
 /// How long the mended cluster may take to come to rest.
-const REST_US_MAX: u64 = 120_000_000;
+const REST_US_MAX: u64 = 60_000_000;
 /// Events of one run; more mean that something goes round and round.
-const EVENTS_MAX: u64 = 3_000_000;
+const EVENTS_MAX: u64 = 1_000_000;
+/// How often a quiet cluster is looked at.
+const LOOK_US: u64 = 500_000;
+/// After so many looks at a cluster that is at rest, its high watermarks are in the checkpoints.
+const LOOKS_BEFORE_RESTART: u32 = 6;
 
 /// What became of a run.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Outcome {
     /// Of the run.
     pub seed: u64,
     /// What was broken; none: nothing.
     pub problem: Option<String>,
-    /// The checker's report.
-    pub report: Option<Report>,
+    /// Committed offsets that clients were told.
+    pub offsets_told: u64,
+    /// Records that were copied in transactions, and the transactions that clients know to be committed.
+    pub transformed: (u64, u64),
     /// Events taken.
     pub events: u64,
     /// Records acknowledged.
@@ -55,15 +69,39 @@ pub struct Outcome {
     pub recovered_unsynced: u64,
     /// The command that runs it again.
     pub replay: String,
-    /// What clients asked and learnt.
+    /// A hash of the history and of all that brokers have sent each other, with its times.
+    pub fingerprint: u64,
+    /// What clients asked and learnt. [`run_apart`] leaves it out.
+    #[serde(skip)]
     pub history: Vec<ottla_verify::Event>,
 }
 
-/// Runs a seed of a family; with `trace` it tells what happens on standard error.
+/// Runs a seed in a process of its own. `binary` is `ottla-simulation`.
+pub fn run_apart(binary: &Path, family: Family, seed: u64, fault: Fault) -> Outcome {
+    let arguments =
+        ["--json", "--family", &family.name(), "--seed", &seed.to_string(), "--fault", &format!("{fault:?}")];
+    let output = Command::new(binary).args(arguments).output().expect("cannot start the simulation");
+    let errors = String::from_utf8_lossy(&output.stderr);
+    serde_json::from_slice(&output.stdout)
+        .unwrap_or_else(|_| panic!("{arguments:?} ended with {}: {errors}", output.status))
+}
+
+/// Runs a seed of a family; with `trace` it tells what happens on standard error. This takes the whole process over, see [`system`].
 pub fn run(family: Family, seed: u64, fault: Fault, trace: bool) -> Outcome {
+    let disks =
+        tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("cannot create a folder");
+    // With relative paths, no broker sees the folder's random name.
+    std::env::set_current_dir(&disks).expect("cannot enter the folder");
+    let seams = Box::leak(Box::new(Seams { broken_rule: fault.broken_rule() }));
+    assert!(simulation::install(seams), "simulated clusters need `--features seams`");
+    assert!(system::take_over(seed), "simulated clusters need Linux with a dynamically linked C library");
     let plan = Plan::of(family, seed);
-    let ambush = plan.ambush.map(|ambush| AmbushState::new(ambush, plan.places_at()));
-    Run { cluster: Cluster::new(plan, fault, trace), troubles: Troubles::default(), ambush, events: 0 }.run()
+    let ambush = plan.ambush.map(|ambush| AmbushState::new(ambush, &plan));
+    let cluster = Cluster::new(plan, fault, trace);
+    let mut run =
+        Run { cluster, troubles: Troubles::default(), ambush, events: 0, fingerprint: DefaultHasher::new() };
+    run.go_to_the_end();
+    run.outcome()
 }
 
 /// A cluster, and those that make trouble for it.
@@ -72,62 +110,72 @@ struct Run {
     troubles: Troubles,
     ambush: Option<AmbushState>,
     events: u64,
+    fingerprint: DefaultHasher,
 }
 
 impl Run {
-    /// Runs to the end and judges.
-    fn run(mut self) -> Outcome {
+    /// Runs until the mended cluster is at rest, or a rule is broken.
+    fn go_to_the_end(&mut self) {
         if self.cluster.trace {
             eprintln!("{:?}", self.cluster.plan);
         }
         let faults_end_us = 5_000_000 + self.cluster.plan.fault_ms * 1_000;
         let writes_end_us = faults_end_us + 5_000_000;
-        let mut next_look_us = 0;
-        while let Some(event) = self.cluster.agenda.advance() {
-            self.events += 1;
-            if !self.cluster.is_mended && self.cluster.now_us() >= faults_end_us {
-                self.cluster.mend();
+        let mut next_look_us = writes_end_us;
+        let mut looks_left =
+            if self.cluster.plan.family == Family::Restart { LOOKS_BEFORE_RESTART } else { 0 };
+        while self.cluster.judge.problem.is_none()
+            && let Some(event) = self.cluster.agenda.advance()
+        {
+            let cluster = &mut self.cluster;
+            let now_us = cluster.now_us();
+            if !cluster.is_mended && now_us >= faults_end_us {
+                cluster.mend();
             }
-            self.cluster.clients.is_stopped |= self.cluster.now_us() >= writes_end_us;
-            if let Some(transactors) = &mut self.cluster.transactors {
-                transactors.is_stopped |= self.cluster.clients.is_stopped;
-                if self.cluster.clients.is_stopped && self.cluster.clients.is_quiet() {
+            cluster.clients.is_stopped |= now_us >= writes_end_us;
+            if let Some(transactors) = &mut cluster.transactors {
+                transactors.is_stopped |= cluster.clients.is_stopped;
+                if cluster.clients.is_stopped && cluster.clients.is_quiet() {
                     transactors.sources_stand_still();
                 }
             }
             self.take(event);
-            self.troubles.kill_all_after_the_last_write(&mut self.cluster);
-            if self.cluster.judge.problem.is_some() {
-                break;
+            let cluster = &mut self.cluster;
+            self.troubles.kill_all_after_the_last_write(cluster);
+            if now_us < next_look_us {
+                continue;
             }
-            if self.cluster.now_us() >= writes_end_us && self.cluster.now_us() >= next_look_us {
-                next_look_us = self.cluster.now_us() + 500_000;
-                let unrest = self.unrest();
-                if unrest.is_none() {
-                    break;
+            next_look_us = now_us + LOOK_US;
+            match cluster.unrest() {
+                None if looks_left == 0 => {
+                    return (1..=cluster.plan.brokers).for_each(|id| cluster.check_replicas(id));
                 }
-                if self.cluster.now_us() >= writes_end_us + REST_US_MAX || self.events >= EVENTS_MAX {
-                    let brokers: Vec<String> = self
-                        .cluster
-                        .brokers
-                        .iter()
-                        .map(|broker| broker.describe(self.cluster.now_us()))
-                        .collect();
-                    let state = format!("{}; {}", brokers.join("; "), self.cluster.quorum.describe());
-                    self.cluster.judge.problem = unrest
-                        .map(|unrest| format!("the mended cluster does not come to rest: {unrest}; {state}"));
-                    break;
+                None => {
+                    looks_left -= 1;
+                    if looks_left == 0 {
+                        (1..=cluster.plan.brokers).for_each(|id| cluster.kill(id, false));
+                    }
                 }
+                Some(unrest) if now_us >= writes_end_us + REST_US_MAX || self.events >= EVENTS_MAX => {
+                    let brokers: Vec<String> = cluster.brokers.iter().map(Host::describe).collect();
+                    let state = format!("{}; {}", brokers.join("; "), cluster.quorum.describe());
+                    cluster
+                        .judge
+                        .note(Err(format!("the mended cluster does not come to rest: {unrest}; {state}")));
+                }
+                Some(_) => {}
             }
         }
-        if self.cluster.judge.problem.is_none() {
-            self.cluster.judge.problem = self.cluster.check_replicas(None);
-        }
-        self.judge()
     }
 
     fn take(&mut self, event: Event) {
         let cluster = &mut self.cluster;
+        self.events += 1;
+        if let Event::Deliver { message, .. } = &event
+            && let Message::Request { frame, .. } | Message::Response { frame, .. } = &**message
+        {
+            (cluster.now_us(), frame).hash(&mut self.fingerprint);
+        }
         match event {
             Event::Ambush => {
                 if let Some(ambush) = &mut self.ambush {
@@ -144,136 +192,106 @@ impl Run {
         }
     }
 
-    /// What is not yet as it should be at rest.
-    fn unrest(&self) -> Option<String> {
-        if !self.cluster.clients.is_quiet() {
-            return Some(self.cluster.clients.describe_waiting());
-        }
-        if let Some(transactors) =
-            self.cluster.transactors.as_ref().filter(|transactors| !transactors.is_quiet())
-        {
-            return Some(transactors.describe_waiting());
-        }
-        if let Some(hanging) = self.cluster.judge.oracle.hanging() {
-            return Some(format!("I65: {hanging}"));
-        }
-        let image = self.cluster.quorum.latest();
-        let mut ends = Vec::new();
-        for index in 0..self.cluster.plan.all_partitions() {
-            let partition = metadata::partition(image, index)?;
-            let Some(leader) = partition.leader else {
-                return Some(format!("partition {index} has no leader"));
-            };
-            if partition.isr.len() < partition.replicas.len() {
-                return Some(format!("partition {index}: not all in sync: {partition:?}"));
-            }
-            let leader =
-                self.cluster.brokers[at(leader.0)].partitions.get(&index).map(|found| &found.replica);
-            let Some(leader) = leader else {
-                return Some(format!("partition {index}: its leader has no replica"));
-            };
-            let end = leader.log.end();
-            for id in &partition.replicas {
-                let replica =
-                    self.cluster.brokers[at(id.0)].partitions.get(&index).map(|found| &found.replica);
-                let is_same = replica.is_some_and(|replica| {
-                    replica.machine.high_watermark() == end
-                        && replica.log.slice(0, replica.log.end()) == leader.log.slice(0, end)
-                });
-                if !is_same {
-                    return Some(format!("partition {index}: broker {id} is not where its leader is"));
-                }
-            }
-            ends.push(end);
-        }
-        (!self.cluster.clients.have_read_to(&ends)).then(|| "consumers have not read to the end".to_owned())
-    }
-
-    fn ends(&self) -> Vec<i64> {
-        let image = self.cluster.quorum.latest();
-        let end = |index: i32| {
-            let leader = metadata::partition(image, index)?.leader?;
-            Some(self.cluster.brokers[at(leader.0)].partitions.get(&index)?.replica.log.end())
-        };
-        (0..self.cluster.plan.partitions).map(|index| end(index).unwrap_or(0)).collect()
-    }
-
-    /// As the checker is to see the partitions: what is copied, and the copies.
-    fn topics(&self) -> Vec<Topic> {
-        let topic = |name: &str, partitions: i32| Topic {
-            name: name.to_owned(),
-            partitions: partitions.unsigned_abs(),
-        };
-        let mut topics = vec![topic(metadata::TOPIC, self.cluster.plan.sources())];
-        if self.cluster.plan.copies {
-            topics.push(topic("copies", self.cluster.plan.partitions - self.cluster.plan.sources()));
-        }
-        topics
-    }
-
-    /// Among so many faults that not one transaction was committed: nothing is proven, which is no fault.
-    fn has_hardly_run(&self) -> bool {
-        self.cluster.plan.transactions.is_some() && self.cluster.judge.oracle.counts().0 == 0
-    }
-
-    fn judge(mut self) -> Outcome {
-        let header = Header {
-            version: VERSION,
-            topics: self.topics(),
-            idempotent: self.cluster.plan.idempotent,
-            transactions: self.cluster.plan.transactions.is_some(),
-            copies: false,
-            seed: self.cluster.plan.seed,
-            started_ms: 0,
-        };
-        let mut history = vec![ottla_verify::Event::History(header)];
-        history.append(&mut self.cluster.clients.history);
-        if self.cluster.judge.problem.is_none() {
-            if self.cluster.plan.copies {
-                history.push(ottla_verify::Event::Drained { t: self.cluster.now_us() });
-            }
-            history.push(ottla_verify::Event::Final { t: self.cluster.now_us(), ends: self.ends() });
+    fn outcome(mut self) -> Outcome {
+        let cluster = &mut self.cluster;
+        let (plan, image) = (&cluster.plan, cluster.quorum.latest());
+        let mut history = vec![ottla_verify::Event::History(header(plan))];
+        history.append(&mut cluster.clients.history);
+        if cluster.judge.problem.is_none() {
+            let t = cluster.now_us();
+            history.extend(plan.copies.then_some(ottla_verify::Event::Drained { t }));
+            history.push(ottla_verify::Event::Final { t, ends: cluster.judge.ends(plan.partitions) });
         }
         let report = check(&history);
-        let problem = self.cluster.judge.problem.clone().or_else(|| match &report {
+        // Among so many faults that not one transaction was committed: nothing is proven, which is no fault.
+        let has_hardly_run = plan.transactions.is_some() && cluster.judge.oracle.counts().0 == 0;
+        let problem = cluster.judge.problem.take().or_else(|| match &report {
             Err(error) => Some(format!("the history cannot be checked: {error}")),
-            Ok(report) => verdict(report, self.cluster.plan.idempotent, self.has_hardly_run()),
+            Ok(report) => verdict(report, plan.idempotent, has_hardly_run),
         });
-        let leader_changes = (0..self.cluster.plan.partitions)
-            .filter_map(|index| metadata::partition(self.cluster.quorum.latest(), index))
-            .map(|partition| i64::from(partition.leader_epoch.0))
-            .sum();
-        let files = self.cluster.nodes().into_iter().map(|node| self.cluster.plan.minimum_in_file(node));
-        let overruled =
-            files.filter(|in_file| metadata::minimum(self.cluster.quorum.latest(), *in_file) != *in_file);
-        let ambushes = self.ambush.as_ref().map_or(0, |ambush| ambush.sprung);
+        let counts = report.map(|report| report.counts).unwrap_or_default();
+        let partitions = (0..plan.partitions).filter_map(|index| metadata::partition(image, index));
+        let files = cluster.nodes().into_iter().map(|node| plan.minimum_in_file(node));
+        let ambushes = self.ambush.map_or(0, |ambush| ambush.sprung);
+        serde_json::to_vec(&history).unwrap_or_default().hash(&mut self.fingerprint);
         Outcome {
-            seed: self.cluster.plan.seed,
+            seed: plan.seed,
             problem,
-            report: report.ok(),
+            offsets_told: counts.offsets_told,
+            transformed: (counts.transformed, counts.transactions_committed),
             events: self.events,
-            transactions: self.cluster.judge.oracle.counts(),
-            replay: self.cluster.plan.replay(),
-            replicas: self
-                .cluster
-                .administrators
-                .as_ref()
-                .map_or(0, |administrators| administrators.replicas),
+            transactions: cluster.judge.oracle.counts(),
+            replay: plan.replay(),
+            replicas: cluster.administrators.as_ref().map_or(0, |administrators| administrators.replicas),
             ambushes,
-            acknowledged: self.cluster.clients.acknowledged
-                + self.cluster.transactors.as_ref().map_or(0, |transactors| transactors.acknowledged),
+            acknowledged: cluster.clients.acknowledged
+                + cluster.transactors.as_ref().map_or(0, |all| all.acknowledged),
             troubles: self.troubles.count + ambushes,
-            elections: self.cluster.quorum.elections,
-            truncations: self.cluster.brokers.iter().map(|broker| broker.truncations).sum(),
-            lost: self.cluster.network.lost,
+            elections: cluster.quorum.elections,
+            truncations: cluster.brokers.iter().map(Host::truncations).sum(),
+            lost: cluster.network.lost,
             double_losses: self.troubles.double_losses,
-            client_messages_cut: self.cluster.network.client_messages_cut,
-            overruled_files: overruled.count() as u64,
+            client_messages_cut: cluster.network.client_messages_cut,
+            overruled_files: files.filter(|in_file| metadata::minimum(image, *in_file) != *in_file).count()
+                as u64,
             recovered_unsynced: self.troubles.recovered_unsynced.unwrap_or(0),
-            leader_changes,
-            simulated_ms: self.cluster.now_us() / 1_000,
+            leader_changes: partitions.map(|partition| i64::from(partition.leader_epoch.0)).sum(),
+            simulated_ms: cluster.now_us() / 1_000,
+            fingerprint: self.fingerprint.finish(),
             history,
         }
+    }
+}
+
+impl Cluster {
+    /// What is not yet as it should be at rest. The judge has compared all records below the high watermarks.
+    fn unrest(&self) -> Option<String> {
+        if !self.clients.is_quiet() {
+            return Some(self.clients.describe_waiting());
+        }
+        if let Some(transactors) = self.transactors.as_ref().filter(|transactors| !transactors.is_quiet()) {
+            return Some(transactors.describe_waiting());
+        }
+        if let Some(hanging) = self.judge.oracle.hanging() {
+            return Some(format!("I65: {hanging}"));
+        }
+        let ends = self.judge.ends(self.plan.all_partitions());
+        for (index, end) in (0..).zip(&ends) {
+            let partition = metadata::partition(self.quorum.latest(), index)?;
+            if partition.leader.is_none() || partition.isr.len() < partition.replicas.len() {
+                return Some(format!(
+                    "partition {index} has no leader, or not all are in sync: {partition:?}"
+                ));
+            }
+            for id in &partition.replicas {
+                let view = self.brokers[at(id.0)].replica(index).map(|replica| replica.view());
+                let offsets =
+                    view.map(|view| [view.last_stable_offset, view.high_watermark, view.log_end_offset]);
+                if offsets != Some([*end; 3]) {
+                    return Some(format!(
+                        "partition {index} is committed to {end}, but broker {id} has the stable offset, watermark and end {offsets:?}"
+                    ));
+                }
+            }
+        }
+        (!self.clients.have_read_to(&ends)).then(|| "consumers have not read to the end".to_owned())
+    }
+}
+
+/// The checker is to see two topics: what is copied, and the copies.
+fn header(plan: &Plan) -> Header {
+    let topic =
+        |name: &str, partitions: i32| Topic { name: name.to_owned(), partitions: partitions.unsigned_abs() };
+    let mut topics = vec![topic(metadata::TOPIC, plan.sources())];
+    topics.extend(plan.copies.then(|| topic("copies", plan.partitions - plan.sources())));
+    Header {
+        version: VERSION,
+        topics,
+        idempotent: plan.idempotent,
+        transactions: plan.transactions.is_some(),
+        copies: false,
+        seed: plan.seed,
+        started_ms: 0,
     }
 }
 

@@ -1,5 +1,6 @@
 //! Faults: when they happen and how they end.
 
+use super::host::Host;
 use super::network::Node;
 use super::plan::{Family, Trouble};
 use super::{Cluster, Event};
@@ -165,7 +166,7 @@ impl Troubles {
     fn lose_a_disk(cluster: &mut Cluster, trouble: Trouble, broker: i32) {
         cluster.kill(broker, trouble == Trouble::KillAllAndWoundOne);
         if trouble != Trouble::KillAllAndWoundOne {
-            cluster.broker(broker).empty_disk();
+            cluster.broker(broker).replace_disk(None);
         }
         if trouble != Trouble::EmptyDisk {
             (1..=cluster.plan.brokers).for_each(|other| cluster.kill(other, false));
@@ -186,9 +187,9 @@ impl Troubles {
             cluster.kill(id, true);
         }
         for (index, committed) in (0..).zip(&cluster.judge.committed) {
-            let end = i64::try_from(committed.len()).unwrap_or(i64::MAX);
             let is_short = |id| {
-                cluster.brokers[super::at(id)].disks.get(&index).is_some_and(|disk| disk.log.end() < end)
+                let host = &cluster.brokers[super::at(id)];
+                host.directory_of(index).exists() && host.log_of(index).len() < committed.len()
             };
             self.double_losses += u64::from(both.into_iter().all(is_short));
         }
@@ -217,9 +218,10 @@ impl Troubles {
         let is_due = cluster.plan.family == Family::Recovery && self.recovered_unsynced.is_none();
         if is_due && cluster.clients.is_stopped && cluster.clients.is_quiet() {
             (1..=cluster.plan.brokers).for_each(|broker| cluster.kill(broker, false));
-            let disks = cluster.brokers.iter().flat_map(|broker| broker.disks.values());
-            self.recovered_unsynced =
-                Some(disks.map(|disk| disk.log.end().abs_diff(disk.log.synced_end())).sum());
+            let of_host = |host: &Host| {
+                (0..cluster.plan.partitions).map(|index| host.unsynced_after_crash(index)).sum::<u64>()
+            };
+            self.recovered_unsynced = Some(cluster.brokers.iter().map(of_host).sum());
         }
     }
 
@@ -239,11 +241,7 @@ impl Troubles {
             Cure::Start(id) if self.waits_for_complete_replicas(cluster, id) => {
                 cluster.schedule(200_000, Event::Cure(Cure::Start(id)));
             }
-            Cure::Start(id) => {
-                if !cluster.brokers[super::at(id)].is_up {
-                    cluster.start_broker(id);
-                }
-            }
+            Cure::Start(id) => cluster.start_broker(id),
             Cure::StartController(member) => cluster.quorum.start(cluster.now_us(), member),
             Cure::Unblock(links) => {
                 for (from, to) in links {

@@ -348,7 +348,7 @@ impl World {
             Fault::AlwaysClean => self.brokers[at(id)].epoch,
             _ => self.brokers[at(id)].marker,
         };
-        let records = self.controller.register(self.latest(), id, incarnation, marker, false);
+        let records = self.controller.register(self.latest(), id, (incarnation, marker), &[], false);
         self.commit(&records.unwrap_or_default());
         let epoch = metadata::broker_epoch(self.latest(), id);
         let broker = self.broker(id);

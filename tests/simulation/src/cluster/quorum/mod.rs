@@ -7,8 +7,10 @@ mod reign;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use ottla_metadata::image::MetadataImage;
+use ottla_metadata::image::{MetadataDelta, MetadataImage};
 use ottla_metadata::leases::{LeaseOptions, Leases};
+use ottla_proto::controller::command::Command;
+use uuid::Uuid;
 
 use self::reign::refusal;
 use super::administrators::Work;
@@ -17,7 +19,7 @@ use super::network::{CONTROLLERS, Network, Node};
 use super::plan::Plan;
 use super::random::Random;
 use crate::fault::Fault;
-use crate::metadata::{Controller, Proposal, ToldLog};
+use crate::metadata::Controller;
 
 /// Followers that hear nothing of a leader for so long elect another, at the earliest.
 const ELECTION_US_MIN: u64 = 1_000_000;
@@ -31,8 +33,8 @@ const GRACE_MS: u64 = 300;
 /// Somebody waits for an entry.
 #[derive(Debug, Clone)]
 enum Ask {
-    Alter { from: Node, id: u64, proposal: Proposal },
-    Register { from: Node, incarnation: u64, marker: i64 },
+    Command { from: Node, id: u64, command: Command },
+    Register { from: Node, incarnation: u64, marker: i64, directories: Vec<Uuid> },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,7 +44,6 @@ enum Chore {
     Shutdown(i32, i64),
     ElectLeaderless,
     Rebalance,
-    Report(i32, i64, Vec<ToldLog>),
     Administer(Work),
 }
 
@@ -51,7 +52,7 @@ enum Chore {
 struct Pending {
     term: u64,
     base: usize,
-    images: Vec<Arc<MetadataImage>>,
+    images: Vec<(Arc<MetadataImage>, MetadataDelta)>,
     answers: Vec<(Node, Message)>,
     askers: Vec<Ask>,
 }
@@ -104,6 +105,8 @@ pub struct Quorum {
     keeps_up: u64,
     members: Vec<Member>,
     entries: Vec<Arc<MetadataImage>>,
+    /// What each of them has changed.
+    deltas: Vec<MetadataDelta>,
     term: u64,
     /// Leaders that there were.
     pub elections: u64,
@@ -134,6 +137,7 @@ impl Quorum {
             keeps_up: if plan.administrators { 50 } else { 800 },
             members: (0..plan.controllers).map(|_| member()).collect(),
             entries: vec![first],
+            deltas: vec![MetadataDelta::default()],
             term: 0,
             elections: 0,
             slow_until_us: 0,
@@ -143,6 +147,18 @@ impl Quorum {
     /// The committed images, from the first on.
     pub fn entries(&self) -> &[Arc<MetadataImage>] {
         &self.entries
+    }
+
+    /// What an entry has changed.
+    pub fn delta(&self, entry: usize) -> &MetadataDelta {
+        &self.deltas[entry]
+    }
+
+    fn commit(&mut self, images: Vec<(Arc<MetadataImage>, MetadataDelta)>) {
+        for (image, delta) in images {
+            self.entries.push(image);
+            self.deltas.push(delta);
+        }
     }
 
     /// The latest committed image.
@@ -292,7 +308,7 @@ impl Quorum {
         if let Some(orphan) = orphan {
             let images = std::mem::take(&mut orphan.images);
             if is_kept && orphan.base + 1 == self.entries.len() {
-                self.entries.extend(images);
+                self.commit(images);
             }
         }
     }
@@ -338,7 +354,7 @@ impl Quorum {
         let Some(reign) = self.members[old].reign.take() else { return };
         let pending = reign.pending.into_iter().flat_map(|pending| pending.askers);
         for ask in pending.chain(reign.asks) {
-            let (Ask::Alter { from, .. } | Ask::Register { from, .. }) = &ask;
+            let (Ask::Command { from, .. } | Ask::Register { from, .. }) = &ask;
             out.push(Output::Send(Self::node(old), *from, refusal(&ask, None)));
         }
     }

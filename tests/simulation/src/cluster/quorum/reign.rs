@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use ottla_metadata::image::{BrokerEpoch, BrokerId, MetadataImage};
 use ottla_metadata::leases::Heartbeat;
-use ottla_replica::IsrAnswer;
+use ottla_proto::controller::command::Command;
 
 use super::{Ask, Chore, LEASE_MARGIN_MS, Output, Pending, Quorum, SILENCE_US_MAX};
 use crate::cluster::administrators::Work;
-use crate::cluster::message::{HeartbeatRequest, Message};
+use crate::cluster::message::{HeartbeatReply, HeartbeatRequest, Message};
 use crate::cluster::network::{CONTROLLERS, Network, Node};
 use crate::fault::Fault;
 use crate::metadata;
@@ -59,15 +59,10 @@ impl Quorum {
                 self.propose(now_us, at, out);
                 return;
             }
-            Message::Report { epoch, logs } => {
-                if let Some(reign) = &mut member.reign {
-                    reign.chores.push_back(Chore::Report(from, epoch, logs));
-                }
-                self.propose(now_us, at, out);
-                return;
+            Message::Command { id, command } => Ask::Command { from, id, command },
+            Message::Register { incarnation, marker, directories } => {
+                Ask::Register { from, incarnation, marker, directories }
             }
-            Message::Alter { id, proposal } => Ask::Alter { from, id, proposal },
-            Message::Register { incarnation, marker } => Ask::Register { from, incarnation, marker },
             _ => return,
         };
         match &mut member.reign {
@@ -120,14 +115,14 @@ impl Quorum {
                 reign.chores.push_back(chore);
             }
         }
-        Some(Message::HeartbeatReply {
+        Some(Message::HeartbeatReply(HeartbeatReply {
             epoch: request.epoch,
             sent_at_ms: request.sent_at_ms,
             is_fenced: broker.fenced || is_fencing,
             should_shut_down: request.wants_shut_down && broker.in_controlled_shutdown && !leads_any,
             lease_ms: session_timeout_ms.saturating_sub(LEASE_MARGIN_MS),
             metadata_index: image.index().0,
-        })
+        }))
     }
 
     /// Decides all that waits, on the applied image and what was decided since; sends it on its way as one entry.
@@ -143,8 +138,9 @@ impl Quorum {
         let mut write = |image: &mut Arc<MetadataImage>,
                          records: &[ottla_proto::metadata::MetadataRecord]| {
             if !records.is_empty() {
-                *image = metadata::commit(image, records);
-                images.push(Arc::clone(image));
+                let (next, delta) = metadata::apply(image, records);
+                *image = Arc::clone(&next);
+                images.push((next, delta));
             }
         };
         for chore in std::mem::take(&mut reign.chores) {
@@ -154,14 +150,7 @@ impl Quorum {
                 Chore::Shutdown(id, epoch) => controller.shut_down(&image, id, epoch),
                 Chore::ElectLeaderless => controller.elect(&image),
                 Chore::Rebalance => controller.rebalance(&image),
-                Chore::Report(id, epoch, logs) => controller.report(&image, id, epoch, &logs),
-                Chore::Administer(work) => {
-                    for command in work.commands(&image) {
-                        let records = controller.administer(&image, &command);
-                        write(&mut image, &records);
-                    }
-                    continue;
-                }
+                Chore::Administer(work) => controller.decide(&image, &work.command()).0,
             };
             write(&mut image, &records);
         }
@@ -169,20 +158,24 @@ impl Quorum {
         let mut answers = Vec::new();
         for ask in &askers {
             match ask {
-                Ask::Alter { from, id, proposal } => {
-                    let mut proposal = proposal.clone();
+                Ask::Command { from, id, command } => {
+                    let mut command = command.clone();
                     if fault == Fault::NoPartitionEpoch
-                        && let Some(partition) = metadata::partition(&image, proposal.partition)
+                        && let Command::AlterPartitions(alter) = &mut command
                     {
-                        proposal.partition_epoch = partition.partition_epoch.0;
+                        for proposal in &mut alter.partitions {
+                            let topic_id = uuid::Uuid::from_slice(&proposal.topic_id).unwrap_or_default();
+                            let known = image.partition(topic_id.into(), proposal.partition);
+                            proposal.partition_epoch = known.map_or(-1, |known| known.partition_epoch.0);
+                        }
                     }
-                    let (records, answer) = controller.alter(&image, &proposal);
+                    let (records, reply) = controller.decide(&image, &command);
                     write(&mut image, &records);
-                    answers.push((*from, Message::Altered { id: *id, answer }));
+                    answers.push((*from, Message::Decided { id: *id, reply: Some(reply) }));
                 }
-                Ask::Register { from, incarnation, marker } => {
+                Ask::Register { from, incarnation, marker, directories } => {
                     let is_held = reign.leases.is_held(now_us / 1_000, BrokerId(*from));
-                    match controller.register(&image, *from, *incarnation, *marker, is_held) {
+                    match controller.register(&image, *from, (*incarnation, *marker), directories, is_held) {
                         Some(records) => {
                             write(&mut image, &records);
                             let epoch = metadata::broker_epoch(&image, *from);
@@ -229,8 +222,8 @@ impl Quorum {
             self.entries.len(),
             "a leader decided on an image that is not the latest"
         );
-        self.entries.extend(pending.images);
-        member.applied = self.entries.len() - 1;
+        self.commit(pending.images);
+        self.members[leader].applied = self.entries.len() - 1;
         for (to, answer) in pending.answers {
             out.push(Output::Send(Self::node(leader), to, answer));
         }
@@ -240,7 +233,7 @@ impl Quorum {
 
 pub(super) fn refusal(ask: &Ask, hint: Option<usize>) -> Message {
     match ask {
-        Ask::Alter { id, .. } => Message::Altered { id: *id, answer: IsrAnswer::Unknown },
+        Ask::Command { id, .. } => Message::Decided { id: *id, reply: None },
         Ask::Register { .. } => Message::NotController(hint),
     }
 }

@@ -37,7 +37,7 @@ impl Transactors {
                 self.processes[at].request = None;
                 self.was_read(now_us, at, answer, out);
             }
-            Message::ToldStableOffset { id, offset } if self.processes[at].request == Some(id) => {
+            Message::ToldOffset { id, offset } if self.processes[at].request == Some(id) => {
                 self.processes[at].request = None;
                 self.located(now_us, at, offset, out);
             }

@@ -7,7 +7,7 @@ use ottla_wire::error_code::ErrorCode;
 
 use super::process::Transaction;
 use super::{PAUSE_US, Phase, REQUEST_TIMEOUT_US, THINK_US, TransactorOutbox, TransactorTimer, Transactors};
-use crate::cluster::message::{Message, Question, ReadAnswer};
+use crate::cluster::message::{Message, Producer, ReadAnswer};
 use crate::cluster::plan::Plan;
 
 /// Groups of copies have numbers of their own.
@@ -65,7 +65,7 @@ impl Transactors {
         }
         let id = self.number();
         self.processes[at].request = Some(id);
-        out.sends.push((Self::node(at), leader, message(id, leader_epoch), None));
+        out.sends.push((Self::node(at), leader, message(id, leader_epoch)));
         out.timers.push((REQUEST_TIMEOUT_US, TransactorTimer::Silent(at, id)));
     }
 
@@ -73,17 +73,17 @@ impl Transactors {
     pub(super) fn locate(&mut self, at: usize, out: &mut TransactorOutbox) {
         let Some(offsets_at) = self.copying.as_ref().map(|copying| copying.offsets_at) else { return };
         let group = Self::group(self.processes[at].id);
-        self.ask_leader_of(at, offsets_at, |id, _| Message::AskStableOffset { id, group }, out);
+        self.ask_leader_of(at, offsets_at, |id, _| Message::AskOffset { id, group }, out);
     }
 
     pub(super) fn located(
         &mut self,
         now_us: u64,
         at: usize,
-        offset: Result<i64, ErrorCode>,
+        offset: Option<i64>,
         out: &mut TransactorOutbox,
     ) {
-        let Ok(offset) = offset else {
+        let Some(offset) = offset else {
             self.ask_for_leaders(at, out);
             return self.again(now_us, at, out);
         };
@@ -97,14 +97,7 @@ impl Transactors {
         let process = &self.processes[at];
         let (source, offset) = (process.id, process.offset.unwrap_or(0));
         let partition = i32::try_from(source).unwrap_or(0);
-        let read = |id, leader_epoch| Message::Read {
-            id,
-            partition,
-            offset,
-            leader_epoch,
-            allow_follower: false,
-            committed: true,
-        };
+        let read = |id, leader_epoch| Message::Read { id, partition, offset, leader_epoch, committed: true };
         self.ask_leader_of(at, source, read, out);
     }
 
@@ -154,15 +147,9 @@ impl Transactors {
             return self.add(at, offsets_at, out);
         }
         let (group, offset) = (Self::group(process.id), transaction.next_offset);
-        let question = Question {
-            coordinator: i32::try_from(self.coordinator(process.id)).unwrap_or(0),
-            transactional_id: process.transactional_id(),
-            producer_id: process.producer.0,
-            producer_epoch: process.producer.1,
-            partition: i32::try_from(offsets_at).unwrap_or(0),
-            add: is_version_2,
-        };
-        let commit = |id, _| Message::CommitWithTransaction { id, group, offset, question };
+        let (id, epoch) = process.producer;
+        let producer = Producer { transactional_id: process.transactional_id(), id, epoch, is_version_2 };
+        let commit = |id, _| Message::CommitWithTransaction { id, group, offset, producer };
         self.ask_leader_of(at, offsets_at, commit, out);
     }
 

@@ -6,6 +6,7 @@ mod copying;
 mod process;
 mod steps;
 
+use ottla_coordinator::partitioner::partition_for;
 use ottla_coordinator::transaction::TransactionVersion;
 use ottla_verify::Event;
 use ottla_wire::error_code::ErrorCode;
@@ -44,8 +45,8 @@ pub enum TransactorTimer {
 /// What comes out of a step.
 #[derive(Debug, Default)]
 pub struct TransactorOutbox {
-    /// Messages; with a number they arrive in the order of sending among those with the same number.
-    pub sends: Vec<(Node, Node, Message, Option<u64>)>,
+    /// Messages: from whom, and to whom.
+    pub sends: Vec<(Node, Node, Message)>,
     /// Timers.
     pub timers: Vec<(u64, TransactorTimer)>,
 }
@@ -137,8 +138,10 @@ impl Transactors {
         self.next_number
     }
 
-    fn coordinator(&self, id: usize) -> usize {
-        self.partitions + id % usize::try_from(self.settings.coordinators).unwrap_or(1).max(1)
+    /// The partition of a process's coordinator.
+    fn coordinator(&self, at: usize) -> usize {
+        let index = partition_for(&self.processes[at].transactional_id(), self.settings.coordinators);
+        self.partitions + usize::try_from(index).unwrap_or(0)
     }
 
     fn version(&self) -> TransactionVersion {
@@ -147,7 +150,7 @@ impl Transactors {
 
     fn ask_for_leaders(&mut self, at: usize, out: &mut TransactorOutbox) {
         let broker = self.random.between(1, u64::from(self.brokers.unsigned_abs()));
-        out.sends.push((Self::node(at), i32::try_from(broker).unwrap_or(1), Message::Metadata, None));
+        out.sends.push((Self::node(at), i32::try_from(broker).unwrap_or(1), Message::Metadata));
     }
 
     /// Something is due.

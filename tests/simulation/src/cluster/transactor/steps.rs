@@ -2,6 +2,7 @@
 
 use ottla_coordinator::group::TopicPartition;
 use ottla_coordinator::transaction::{AddPartitions, Command, EndTxn, InitProducerId, TransactionVersion};
+use ottla_metadata::internal_topics::CONSUMER_OFFSETS;
 use ottla_verify::{Event, Outcome};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
@@ -94,13 +95,18 @@ impl Transactors {
 
     /// A partition becomes part of the transaction.
     pub(super) fn add(&mut self, at: usize, partition: usize, out: &mut TransactorOutbox) {
-        let (process, index) = (&self.processes[at], i32::try_from(partition).unwrap_or(0));
+        let process = &self.processes[at];
+        let (topic, index) =
+            if partition < self.partitions { (TOPIC, partition) } else { (CONSUMER_OFFSETS, 0) };
         let command = Command::AddPartitions(AddPartitions {
             transactional_id: process.transactional_id(),
             producer_id: process.producer.0,
             producer_epoch: process.producer.1,
             client_version: TransactionVersion::V0,
-            partitions: vec![TopicPartition { topic: Text::from(TOPIC), partition: index }],
+            partitions: vec![TopicPartition {
+                topic: Text::from(topic),
+                partition: i32::try_from(index).unwrap_or(0),
+            }],
             wait_ms_max: 0,
         });
         self.request(at, command, out);
@@ -116,16 +122,15 @@ impl Transactors {
             return self.again(now_us, at, out);
         }
         self.processes[at].request = Some(request);
-        let coordinator = i32::try_from(self.coordinator(self.processes[at].id)).unwrap_or(0);
         let id = self.processes[at].transactional_id();
         let produce = Message::Produce {
             // Each request has a connection of its own: what is late of an earlier one may come behind it.
             id: (request, request),
             partition: i32::try_from(partition).unwrap_or(0),
             batch,
-            transaction: Some((coordinator, id, self.settings.is_version_2)),
+            transaction: Some((id, self.settings.is_version_2)),
         };
-        out.sends.push((Self::node(at), leader, produce, Some(request)));
+        out.sends.push((Self::node(at), leader, produce));
         out.timers.push((REQUEST_TIMEOUT_US, TransactorTimer::Silent(at, request)));
     }
 
@@ -158,7 +163,7 @@ impl Transactors {
 
     /// To the coordinator.
     fn request(&mut self, at: usize, command: Command, out: &mut TransactorOutbox) {
-        let coordinator = self.coordinator(self.processes[at].id);
+        let coordinator = self.coordinator(at);
         let (leader, _) = self.leaders[coordinator];
         if leader < 0 {
             self.ask_for_leaders(at, out);
@@ -167,8 +172,7 @@ impl Transactors {
         }
         let id = self.number();
         self.processes[at].request = Some(id);
-        let coordinator = i32::try_from(coordinator).unwrap_or(0);
-        out.sends.push((Self::node(at), leader, Message::Transaction { id, coordinator, command }, None));
+        out.sends.push((Self::node(at), leader, Message::Transaction { id, command }));
         out.timers.push((REQUEST_TIMEOUT_US, TransactorTimer::Silent(at, id)));
     }
 }

@@ -2,63 +2,18 @@
 //! cluster and strikes when a certain message is on its way or a node takes a certain role. Clients write and read during the
 //! whole run; the seed decides delays and clocks.
 
-mod scripts;
-mod trap;
-
-pub(super) use self::trap::Trap;
-use super::broker::Broker;
-use super::message::Message;
+use super::host::Host;
 use super::network::{CONTROLLERS, Node};
+use super::plan::{Ambush, Plan};
+use super::trap::Trap;
 use super::{Cluster, Event, at};
+use crate::fault::Fault;
 use crate::metadata;
 
 /// How often the cluster is looked at.
 const LOOK_US: u64 = 5_000;
 /// A condition that does not come for so long foils the round.
 const PATIENCE_US: u64 = 20_000_000;
-
-/// What is laid.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ambush {
-    /// See the scripts.
-    Deposed,
-    /// See the scripts.
-    Overslept,
-    /// See the scripts.
-    Relapse,
-    /// See the scripts.
-    Echo,
-    /// See the scripts.
-    Wiped,
-    /// See the scripts.
-    LateFetch,
-    /// See the scripts.
-    LateMarker,
-    /// See the scripts.
-    Handover,
-    /// See the scripts.
-    Farewell,
-}
-
-impl Ambush {
-    /// All of them.
-    pub const ALL: [Self; 9] = [
-        Self::Deposed,
-        Self::Overslept,
-        Self::Relapse,
-        Self::Echo,
-        Self::Wiped,
-        Self::LateFetch,
-        Self::LateMarker,
-        Self::Handover,
-        Self::Farewell,
-    ];
-
-    /// Whether it is laid for the partition of committed offsets.
-    pub(crate) fn is_of_groups(self) -> bool {
-        matches!(self, Self::Handover | Self::Farewell)
-    }
-}
 
 /// A replica of the partition, by its place.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,7 +30,7 @@ pub(super) enum Caught {
     Proposal { is_kept: bool },
     /// A fetch of the third replica from the second, for more than the first replica has.
     Fetch,
-    /// A marker for the partition.
+    /// A marker.
     Marker,
 }
 
@@ -98,6 +53,10 @@ pub(super) enum Move {
     Sleep(Who),
     /// Its process ends, and its disk loses all that is not synced.
     LosePower(Who),
+    /// Its process ends, and each log loses so many bytes that are not synced.
+    LoseTail(Who, u64),
+    /// A process starts, unless the run lets the complete replica be late.
+    StartInTime(Who),
     /// A process starts.
     Start(Who),
     /// Leadership goes home.
@@ -158,9 +117,12 @@ pub(super) struct AmbushState {
 }
 
 impl AmbushState {
-    /// `places_at`: the partition of committed offsets.
-    pub(super) fn new(ambush: Ambush, places_at: i32) -> Self {
-        let partition = if ambush.is_of_groups() { places_at } else { 0 };
+    pub(super) fn new(ambush: Ambush, plan: &Plan) -> Self {
+        let partition = match ambush {
+            Ambush::Undecided => plan.partitions,
+            _ if ambush.is_of_groups() => plan.places_at(),
+            _ => 0,
+        };
         Self { ambush, partition, is_prepared: false, next: 0, since_us: 0, sprung: 0 }
     }
 
@@ -200,7 +162,8 @@ impl AmbushState {
         if self.next == self.moves().len() {
             if self.is_prepared {
                 self.sprung += 1;
-                if !self.ambush.is_of_groups() {
+                // Those of coordinators come behind the topic's, and do not take turns.
+                if self.partition < partitions {
                     self.partition = (self.partition + 1) % partitions;
                 }
             }
@@ -222,9 +185,7 @@ impl AmbushState {
     pub(super) fn join_all(cluster: &mut Cluster) {
         for id in 1..=cluster.plan.brokers {
             cluster.network.join(id, &cluster.nodes());
-            if !cluster.brokers[at(id)].is_up {
-                cluster.start_broker(id);
-            }
+            cluster.start_broker(id);
         }
         cluster.frozen.clear();
         cluster.trap = None;
@@ -249,12 +210,20 @@ impl AmbushState {
                 let until_us = cluster.now_us() + 2 * cluster.plan.session_timeout_ms * 1_000 + 1_000_000;
                 cluster.broker(id(who)).paused_until_us = until_us;
             }
-            Move::LosePower(who) => cluster.end_process(id(who), |synced_end, _| Some(synced_end)),
-            Move::Start(who) => {
-                if !cluster.brokers[at(id(who))].is_up {
-                    cluster.start_broker(id(who));
-                }
+            Move::LosePower(who) => {
+                cluster.end_process(id(who), false);
+                cluster.broker(id(who)).lose_power(|_| 0);
             }
+            Move::LoseTail(who, bytes) => {
+                cluster.end_process(id(who), false);
+                cluster.broker(id(who)).lose_power(|unsynced| unsynced.saturating_sub(bytes));
+            }
+            Move::StartInTime(_) if cluster.fault == Fault::CompleteReplicaIsLate => {}
+            Move::StartInTime(who) => {
+                cluster.start_broker(id(who));
+                return cluster.is_live(id(who));
+            }
+            Move::Start(who) => cluster.start_broker(id(who)),
             Move::Rebalance => {
                 let mut out = Vec::new();
                 cluster.quorum.rebalance(cluster.now_us(), &mut out);
@@ -300,16 +269,18 @@ impl AmbushState {
                 leads(who) || cluster.now_us() - self.since_us >= 2 * cluster.plan.session_timeout_ms * 1_000
             }
             Until::SettledOn(who) => {
+                let view = broker(who).replica(self.partition).map(|replica| replica.view());
                 leads(who)
-                    && broker(who).partitions.get(&self.partition).is_some_and(|found| {
-                        found.replica.machine.is_leader()
-                            && found.replica.machine.leader_epoch() == partition.leader_epoch.0
-                    })
+                    && view
+                        .is_some_and(|view| view.is_leader && view.leader_epoch == partition.leader_epoch.0)
             }
             Until::Awake(who) => broker(who).paused_until_us <= cluster.now_us(),
             Until::ProposalCaught | Until::FetchCaught | Until::MarkerCaught => caught.is_some(),
             Until::OpenAgain => {
-                caught.is_some_and(|(_, to, marker)| self.is_open_again(&cluster.brokers[at(*to)], marker))
+                let marker = cluster.trap.as_ref().and_then(|trap| trap.marker);
+                caught
+                    .zip(marker)
+                    .is_some_and(|((_, to, _), marker)| is_open(&cluster.brokers[at(*to)], marker))
             }
             Until::HasMore(who) => {
                 end_of(broker(who), self.partition) > end_of(broker(Who::First), self.partition)
@@ -318,31 +289,27 @@ impl AmbushState {
         }
     }
 
-    fn is_open_again(&self, broker: &Broker, marker: &Message) -> bool {
-        let Message::WriteMarker { request, .. } = marker else { return false };
-        let Some(partition) = broker.partitions.get(&self.partition) else { return false };
-        let producer = partition.producers.state.producer(request.batch.producer_id);
-        producer.is_some_and(|known| {
-            known.epoch == request.batch.producer_epoch && known.transaction_start.is_some()
-        })
-    }
-
     /// Whether one follows the other, and the other has all of its log.
-    fn is_prefix(&self, one: &Broker, other: &Broker) -> bool {
-        let (Some(follower), Some(leader)) =
-            (one.partitions.get(&self.partition), other.partitions.get(&self.partition))
-        else {
-            return false;
-        };
-        let (machine, log, of_leader) =
-            (&follower.replica.machine, &follower.replica.log, &leader.replica.log);
-        machine.is_follower()
-            && machine.leader() == other.id
-            && log.end() <= of_leader.end()
-            && log.slice(log.start(), log.end()) == of_leader.slice(log.start(), log.end())
+    fn is_prefix(&self, one: &Host, other: &Host) -> bool {
+        let view = |host: &Host| host.replica(self.partition).map(|replica| replica.view());
+        let follows = view(one)
+            .zip(view(other))
+            .is_some_and(|(one, other)| other.is_leader && one.leader_epoch == other.leader_epoch);
+        follows && other.log_of(self.partition).starts_with(&one.log_of(self.partition))
     }
 }
 
-fn end_of(broker: &Broker, partition: i32) -> i64 {
-    broker.partitions.get(&partition).map_or(i64::MAX, |partition| partition.replica.log.end())
+pub(super) fn end_of(host: &Host, partition: i32) -> i64 {
+    host.replica(partition).map_or(i64::MAX, |replica| replica.view().log_end_offset)
+}
+
+/// Whether a producer has a transaction open in a partition, with this epoch.
+fn is_open(host: &Host, (partition, producer_id, epoch): (i32, i64, i16)) -> bool {
+    let producers = host
+        .replica(partition)
+        .and_then(|replica| replica.transactions().active_producers().ok())
+        .unwrap_or_default();
+    producers.iter().any(|it| {
+        (it.producer_id, it.producer_epoch) == (producer_id, epoch) && it.transaction_start_offset >= 0
+    })
 }

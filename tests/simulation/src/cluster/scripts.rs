@@ -1,10 +1,12 @@
 //! The steps of each ambush. `First` is the preferred replica of the partition, followed by `Second` and `Third`.
 
-use super::{Ambush, Caught, Move, Until, Who};
+use super::ambush::{Caught, Move, Until, Who};
+use super::plan::Ambush;
+use super::processes::TAIL_BYTES;
 
 use Move::{
-    Block, Catch, CutFromControllers, Freeze, Isolate, Join, JoinAll, LosePower, Pause, Rebalance, Release,
-    Sleep, Start, Stop, Wait,
+    Block, Catch, CutFromControllers, Freeze, Isolate, Join, JoinAll, LosePower, LoseTail, Pause, Rebalance,
+    Release, Sleep, Start, StartInTime, Stop, Wait,
 };
 use Until::{
     Awake, FetchCaught, FollowsWith, HasMore, InSync, Leads, MarkerCaught, OpenAgain, Out, ProposalCaught,
@@ -122,6 +124,8 @@ const LATE_MARKER: &[Move] =
 const HANDOVER: &[Move] = &[
     Isolate(First),
     Wait(SettledOn(Second)),
+    // Clients still ask the coordinator that is cut off.
+    Pause(2_000),
     Join(First),
     Wait(InSync(First)),
     Wait(InSync(Third)),
@@ -143,6 +147,39 @@ const FAREWELL: &[Move] = &[
     JoinAll,
 ];
 
+/// A transaction coordinator is cut off from its followers, and its producers still ask it to commit.
+const UNDECIDED: &[Move] = &[Isolate(First), Wait(SettledOn(Second)), Pause(500), JoinAll];
+
+/// All three processes end, and two of them lose committed records. The complete replica leaves the ISR first.
+const LATECOMER: &[Move] = &[
+    Sleep(First),
+    Sleep(Second),
+    LoseTail(Third, 0),
+    Wait(Out(Third)),
+    LoseTail(First, TAIL_BYTES),
+    LoseTail(Second, TAIL_BYTES),
+    StartInTime(Third),
+    Start(First),
+    Start(Second),
+    Pause(2_000),
+    JoinAll,
+];
+
+/// The ISR shrinks to the leader. Then the leader is gone, and the follower that left last is back.
+const LONELY: &[Move] = &[
+    Isolate(Third),
+    Wait(Out(Third)),
+    Isolate(Second),
+    Wait(Out(Second)),
+    Pause(700),
+    Isolate(First),
+    Join(Second),
+    Block(First, Second),
+    Wait(Leads(Second)),
+    Pause(500),
+    JoinAll,
+];
+
 impl Ambush {
     /// Its moves; before each round the partition is whole and led by its preferred leader.
     pub(super) fn moves(self) -> &'static [Move] {
@@ -156,6 +193,9 @@ impl Ambush {
             Self::LateMarker => LATE_MARKER,
             Self::Handover => HANDOVER,
             Self::Farewell => FAREWELL,
+            Self::Undecided => UNDECIDED,
+            Self::Latecomer => LATECOMER,
+            Self::Lonely => LONELY,
         }
     }
 
