@@ -63,7 +63,7 @@ pub(crate) fn registration(
             features: ottla_metadata::features::own_ranges(),
             ..Default::default()
         }),
-        previous_broker_epoch: directories.previous_broker_epoch(),
+        previous_broker_epoch: directories.previous_broker_epoch().0,
     }
 }
 

@@ -281,7 +281,7 @@ impl BrokerContext {
     ) -> Vec<NodeAddress> {
         let mut nodes = Self::nodes(image, listener);
         let unreachable = self.replicas.shared().unreachable.now();
-        let has_ended = |id: BrokerId| unreachable.contains(&id.0);
+        let has_ended = |id: BrokerId| unreachable.contains(&id);
         for id in self.departed.named(Instant::now(), connected_at, has_ended) {
             let left = image.broker(id).filter(|broker| broker.fenced);
             nodes.extend(left.and_then(|broker| address_of(broker, listener)));

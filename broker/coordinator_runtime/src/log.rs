@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_coordinator::group::{Applied, CoordinatorRecord};
 use ottla_link::control_runtime::on_disk;
+use ottla_metadata::image::LeaderEpoch;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::records::{BatchBuilder, BatchHeader, BatchOptions, Batches, Record};
 use tokio::time::Instant;
@@ -115,7 +116,7 @@ fn load(partition: &Partition, machine: &mut impl Machine) -> Result<Loaded, Err
 /// broker no longer leads.
 pub async fn load_machine<M: Machine>(
     partition: &Arc<Partition>,
-    leader_epoch: i32,
+    leader_epoch: LeaderEpoch,
     empty: impl Fn() -> M,
     is_resigned: impl Fn() -> bool,
 ) -> Option<M> {
@@ -135,7 +136,7 @@ pub async fn load_machine<M: Machine>(
                 tracing::debug!(
                     coordinator,
                     partition = index,
-                    leader_epoch,
+                    leader_epoch = leader_epoch.0,
                     records,
                     unknown,
                     ?read,
@@ -166,7 +167,7 @@ pub async fn load_machine<M: Machine>(
 /// made. What every member of the ISR has is committed, also where the ISR is too small for another record.
 async fn committed_to(
     partition: &Partition,
-    leader_epoch: i32,
+    leader_epoch: LeaderEpoch,
     next_offset: i64,
     is_resigned: impl Fn() -> bool,
 ) -> bool {

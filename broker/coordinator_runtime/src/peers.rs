@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_link::log_limit::LogLimit;
+use ottla_metadata::image::BrokerId;
 use ottla_partitions::ReplicaManager;
 use ottla_partitions::replication::peer::{Peer, PeerError};
 use ottla_security::asker::{Asker, user_share};
@@ -194,7 +195,7 @@ impl Peers {
         if let Some(peer) = self.take_used_since(broker, asked_at) {
             return Ok(peer);
         }
-        let (host, port) = replicas.broker_endpoint(broker).ok_or(PeersError::NoAddress(broker))?;
+        let (host, port) = replicas.broker_endpoint(BrokerId(broker)).ok_or(PeersError::NoAddress(broker))?;
         let security = &replicas.shared().options.peer_security;
         let connected = Peer::connect(&host, port, self.client_id, self.timeout, security).await;
         connected.inspect_err(|error| self.log(broker, error)).map_err(PeersError::Connect)

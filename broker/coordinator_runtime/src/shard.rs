@@ -16,6 +16,7 @@ use ottla_link::Clock;
 use ottla_link::Lock;
 use ottla_link::log_limit::LogLimit;
 use ottla_link::simulation::{Rule, is_off};
+use ottla_metadata::image::LeaderEpoch;
 use ottla_partitions::{AckState, AppendedRecords, Partition, Waiter};
 use ottla_wire::error_code::ErrorCode;
 use parking_lot::{Mutex, MutexGuard};
@@ -184,7 +185,7 @@ type Posted<C> = Box<dyn FnOnce(&mut C, Now, &mut <C as Coordinator>::Effects) +
 /// See the module.
 pub struct Shard<C: Coordinator> {
     partition: Arc<Partition>,
-    leader_epoch: i32,
+    leader_epoch: LeaderEpoch,
     clock: Clock,
     commit_timeout: Duration,
     regularly: Vec<Regularly<C>>,
@@ -199,7 +200,7 @@ impl<C: Coordinator> Shard<C> {
     /// the commit of a record for `commit_timeout_ms` at most.
     pub fn leading(
         partition: Arc<Partition>,
-        leader_epoch: i32,
+        leader_epoch: LeaderEpoch,
         commit_timeout_ms: u64,
         machine: C,
         beside: C::Beside,
@@ -226,7 +227,7 @@ impl<C: Coordinator> Shard<C> {
     }
 
     /// The leadership that this shard is for: of a topic, which may have been made again under its name, and the epoch.
-    pub fn leadership(&self) -> (Uuid, i32) {
+    pub fn leadership(&self) -> (Uuid, LeaderEpoch) {
         (self.partition.id().topic_id, self.leader_epoch)
     }
 
@@ -444,7 +445,7 @@ impl<C: Coordinator> Shard<C> {
             return false;
         }
         let mut effects = C::Effects::default();
-        state.term.machine().lead(self.now(), self.leader_epoch, &mut effects);
+        state.term.machine().lead(self.now(), self.leader_epoch.0, &mut effects);
         self.settle(&mut state, &mut effects);
         state.term.machine().begin(self.now(), &mut effects);
         self.execute(&mut state, effects);

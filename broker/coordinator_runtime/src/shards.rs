@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use ottla_coordinator::partitioner::partition_for;
-use ottla_metadata::image::MetadataImage;
+use ottla_metadata::image::{LeaderEpoch, MetadataImage};
 use ottla_partitions::{Partition, ReplicaManager};
 use ottla_wire::error_code::ErrorCode;
 use parking_lot::{Mutex, RwLock};
@@ -16,7 +16,7 @@ use crate::log::of_many;
 use crate::shard::{Coordinator, Shard};
 
 /// By partition: the topic's id, and the leader epoch.
-type Led = HashMap<i32, (Uuid, i32)>;
+type Led = HashMap<i32, (Uuid, LeaderEpoch)>;
 
 /// See the module.
 pub struct Shards<C: Coordinator> {
@@ -46,7 +46,7 @@ impl<C: Coordinator> Shards<C> {
         &self,
         image: &MetadataImage,
         replicas: &ReplicaManager,
-        shard: impl Fn(Arc<Partition>, i32) -> Arc<Shard<C>>,
+        shard: impl Fn(Arc<Partition>, LeaderEpoch) -> Arc<Shard<C>>,
     ) {
         let broker_id = replicas.shared().options.broker_id;
         let topic = image.topic_by_name(self.topic);
@@ -55,8 +55,8 @@ impl<C: Coordinator> Shards<C> {
         let mut led = Led::new();
         if let Some(topic) = topic {
             let partitions = (0..).zip(topic.partitions.iter());
-            let here = partitions.filter(|(_, one)| one.leader.is_some_and(|leader| leader.0 == broker_id));
-            led.extend(here.map(|(index, one)| (index, (topic.id.into(), one.leader_epoch.0))));
+            let here = partitions.filter(|(_, one)| one.leader == Some(broker_id));
+            led.extend(here.map(|(index, one)| (index, (topic.id.into(), one.leader_epoch))));
         }
         self.resign_except(&led);
         for (index, (_, leader_epoch)) in led {

@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use ottla_coordinator::group::RequestToken;
 use ottla_link::simulation::{Rule, is_off};
+use ottla_metadata::image::LeaderEpoch;
 use ottla_wire::error_code::ErrorCode;
 use tokio::sync::oneshot;
 
@@ -38,7 +39,7 @@ enum Phase {
 /// See the module. `R`: replies to commands that come later.
 pub struct Term<M, R = Infallible> {
     partition: Arc<Partition>,
-    leader_epoch: i32,
+    leader_epoch: LeaderEpoch,
     phase: Phase,
     machine: M,
     waiting: HashMap<RequestToken, oneshot::Sender<R>>,
@@ -47,7 +48,7 @@ pub struct Term<M, R = Infallible> {
 
 impl<M, R> Term<M, R> {
     /// Begins with an empty machine: the partition is to be read yet.
-    pub fn new(partition: Arc<Partition>, leader_epoch: i32, empty: M) -> Self {
+    pub fn new(partition: Arc<Partition>, leader_epoch: LeaderEpoch, empty: M) -> Self {
         Self {
             partition,
             leader_epoch,
@@ -170,7 +171,7 @@ mod tests {
     fn node() -> Node {
         let dir = tempfile::tempdir().unwrap();
         let (replicas, grant) = led(dir.path());
-        let mut term = Term::new(replicas.by_name(TOPIC, 0).unwrap(), 5, 0);
+        let mut term = Term::new(replicas.by_name(TOPIC, 0).unwrap(), LeaderEpoch(5), 0);
         assert_eq!(term.answer(|known| Ok(*known)), Err(ErrorCode::CoordinatorLoadInProgress));
         assert!(term.serve(7));
         Node { term, replicas, grant, _dir: dir }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ottla_link::Grant;
+use ottla_metadata::image::BrokerId;
 use ottla_partitions::{ReplicaManager, ReplicaOptions};
 use ottla_security::asker::Asker;
 use ottla_test_images::image;
@@ -17,8 +18,10 @@ use crate::caller::{Account, Caller};
 pub(crate) fn led(directory: &Path) -> (Arc<ReplicaManager>, Arc<Grant>) {
     let grant = Arc::new(Grant::new());
     grant.renew_lease(u64::MAX);
-    let options =
-        ReplicaOptions { replica_lag_time_ms_max: 1, ..ReplicaOptions::new(1, vec![directory.to_owned()]) };
+    let options = ReplicaOptions {
+        replica_lag_time_ms_max: 1,
+        ..ReplicaOptions::new(BrokerId(1), vec![directory.to_owned()])
+    };
     let replicas = ReplicaManager::open(options, Arc::new(BTreeMap::new()), Arc::clone(&grant)).unwrap();
     replicas.apply_image(&image(1, 1, 1, (5, 0), &[1, 2]), None);
     (replicas, grant)

@@ -6,6 +6,7 @@
 use bytes::BytesMut;
 use divan::Bencher;
 use divan::counter::BytesCount;
+use ottla_ids::LeaderEpoch;
 use ottla_log::{Log, LogConfig, OffsetMap, OpenOptions, compact};
 use ottla_wire::records::{BatchBuilder, BatchOptions};
 use tempfile::TempDir;
@@ -44,7 +45,7 @@ fn filled(directory: &TempDir, bytes: usize, segment_bytes: usize, keys: usize) 
     let mut log = create(directory, segment_bytes);
     let mut key = 0;
     while log.size_bytes() < bytes as u64 {
-        log.append_as_leader(&mut batch(16 * 1024, key, keys), 0, 1_000).unwrap();
+        log.append_as_leader(&mut batch(16 * 1024, key, keys), LeaderEpoch(0), 1_000).unwrap();
         key += 16 * 1024 / 116;
     }
     log.update_high_watermark(log.end_offset());
@@ -65,7 +66,7 @@ fn append_16_kib(bencher: Bencher) {
                 let end = log.end_offset();
                 log.truncate_fully_and_start_at(end).unwrap();
             }
-            log.append_as_leader(&mut batch, 0, 1_000).unwrap()
+            log.append_as_leader(&mut batch, LeaderEpoch(0), 1_000).unwrap()
         },
     );
 }

@@ -1,6 +1,7 @@
 //! Checks the batches of one append, and adds them to the indexes, the leader epochs and the producer state once they are written.
 
 use bytes::Bytes;
+use ottla_ids::LeaderEpoch;
 use ottla_wire::records::{
     Batch, BatchError, BatchHeader, BatchSlices, ControlRecord, EndTransaction, set_base_offset,
     set_partition_leader_epoch, verify_crc,
@@ -32,7 +33,7 @@ impl<'a> Batches<'a> {
     pub(crate) fn assign(
         records: &'a mut [u8],
         mut offset: i64,
-        leader_epoch: i32,
+        leader_epoch: LeaderEpoch,
         producers: &ProducerState,
     ) -> Result<Assigned<'a>, LogError> {
         let mut headers = Vec::with_capacity(1);
@@ -45,9 +46,9 @@ impl<'a> Batches<'a> {
                 return Ok(Assigned::Duplicate(known));
             }
             set_base_offset(batch, offset);
-            set_partition_leader_epoch(batch, leader_epoch);
+            set_partition_leader_epoch(batch, leader_epoch.0);
             header.base_offset = offset;
-            header.partition_leader_epoch = leader_epoch;
+            header.partition_leader_epoch = leader_epoch.0;
             offset = header.next_offset();
             headers.push((header, position));
             position += header.total_length();
@@ -60,8 +61,8 @@ impl<'a> Batches<'a> {
     pub(crate) fn verify(
         records: &'a [u8],
         mut next: i64,
-        mut epoch: i32,
-        leader_epoch: i32,
+        mut epoch: LeaderEpoch,
+        leader_epoch: LeaderEpoch,
     ) -> Result<Self, LogError> {
         let mut headers = Vec::new();
         let mut slices = BatchSlices::new(records);
@@ -76,14 +77,15 @@ impl<'a> Batches<'a> {
             if header.base_offset < next || header.last_offset_delta < 0 {
                 return Err(LogError::NotContiguous { expected: next, found: header.base_offset });
             }
-            if header.partition_leader_epoch < epoch {
-                return Err(LogError::EpochWentBack { last: epoch, found: header.partition_leader_epoch });
+            let found = LeaderEpoch(header.partition_leader_epoch);
+            if found < epoch {
+                return Err(LogError::EpochWentBack { last: epoch, found });
             }
-            if header.partition_leader_epoch > leader_epoch && leader_epoch >= 0 {
+            if found > leader_epoch && leader_epoch.is_known() {
                 break;
             }
             next = header.next_offset();
-            epoch = header.partition_leader_epoch;
+            epoch = found;
             whole = position + bytes.len();
             headers.push((header, position));
         }
@@ -118,7 +120,7 @@ impl<'a> Batches<'a> {
             active.note(header, position + *at as u64, config.index_interval_bytes)?;
         }
         for (header, at) in &self.headers {
-            epochs.assign(header.partition_leader_epoch, header.base_offset)?;
+            epochs.assign(LeaderEpoch(header.partition_leader_epoch), header.base_offset)?;
             if !header.is_control() {
                 producers.append(header);
             } else if header.is_transactional() {

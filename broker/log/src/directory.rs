@@ -9,6 +9,7 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ottla_files::Durability;
+use ottla_ids::{BrokerEpoch, LeaderEpoch};
 use uuid::Uuid;
 
 use crate::checkpoint::{read_lines, write_lines};
@@ -293,7 +294,7 @@ pub fn read_topic_id(path: &Path) -> Result<Option<Uuid>, LogError> {
 }
 
 /// The latest leader epoch of a partition's directory, by its `leader-epoch-checkpoint`.
-pub fn latest_epoch(path: &Path) -> Option<i32> {
+pub fn latest_epoch(path: &Path) -> Option<LeaderEpoch> {
     EpochCache::open(&Arc::from(path)).0.latest()
 }
 
@@ -309,7 +310,7 @@ pub fn write_topic_id(path: &Path, id: Uuid) -> Result<(), LogError> {
 }
 
 /// Reads the marker of a clean stop; gives the broker epoch in it.
-pub fn read_clean_shutdown(path: &Path) -> Result<Option<i64>, LogError> {
+pub fn read_clean_shutdown(path: &Path) -> Result<Option<BrokerEpoch>, LogError> {
     let marker = path.join(CLEAN_SHUTDOWN);
     let text = match std::fs::read_to_string(&marker) {
         Ok(text) => text,
@@ -321,7 +322,7 @@ pub fn read_clean_shutdown(path: &Path) -> Result<Option<i64>, LogError> {
         .split_once("\"brokerEpoch\":")
         .map(|(_, rest)| rest.trim_start().chars().take_while(|c| c.is_ascii_digit() || *c == '-').collect())
         .unwrap_or_default();
-    Ok(Some(digits.parse().unwrap_or(-1)))
+    Ok(Some(digits.parse().map_or(BrokerEpoch::UNKNOWN, BrokerEpoch)))
 }
 
 /// Removes the marker of a clean stop, durably: from now on logs may be written to.
@@ -331,7 +332,7 @@ pub fn remove_clean_shutdown(path: &Path) -> Result<(), LogError> {
 }
 
 /// Writes the marker of a clean stop, durably: nothing may be written to the directory's logs after it.
-pub fn write_clean_shutdown(path: &Path, broker_epoch: i64) -> Result<(), LogError> {
+pub fn write_clean_shutdown(path: &Path, broker_epoch: BrokerEpoch) -> Result<(), LogError> {
     let text = format!("{{\"version\":0,\"brokerEpoch\":{broker_epoch}}}");
     fs::replace(&path.join(CLEAN_SHUTDOWN), text.as_bytes(), Durability::Synced)
 }
@@ -391,8 +392,8 @@ mod tests {
             read_owner(directory.path()).unwrap_err().to_string().contains("different values for node.id")
         );
         assert_eq!(read_clean_shutdown(directory.path()).unwrap(), None);
-        write_clean_shutdown(directory.path(), 12).unwrap();
-        assert_eq!(read_clean_shutdown(directory.path()).unwrap(), Some(12));
+        write_clean_shutdown(directory.path(), BrokerEpoch(12)).unwrap();
+        assert_eq!(read_clean_shutdown(directory.path()).unwrap(), Some(BrokerEpoch(12)));
         remove_clean_shutdown(directory.path()).unwrap();
         assert_eq!(read_clean_shutdown(directory.path()).unwrap(), None);
     }

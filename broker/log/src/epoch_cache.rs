@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_files::Durability;
+use ottla_ids::LeaderEpoch;
 
 use crate::checkpoint::{read_lines, write_lines};
 use crate::error::LogError;
@@ -18,7 +19,7 @@ const OTHER: usize = usize::MAX;
 pub struct EpochCache {
     /// Of the log.
     directory: Arc<Path>,
-    entries: Vec<(i32, i64)>,
+    entries: Vec<(LeaderEpoch, i64)>,
     /// How many of them are in the file. Those behind are epochs without a record: opening the log drops such in any case.
     in_file: usize,
     /// Of the file.
@@ -31,9 +32,9 @@ impl EpochCache {
         let path = directory.join(FILE);
         let parse = |line: &String| {
             let (epoch, offset) = line.split_once(' ')?;
-            Some((epoch.parse().ok()?, offset.trim().parse().ok()?))
+            Some((LeaderEpoch(epoch.parse().ok()?), offset.trim().parse().ok()?))
         };
-        let entries: Option<Vec<(i32, i64)>> = match read_lines(&path) {
+        let entries: Option<Vec<(LeaderEpoch, i64)>> = match read_lines(&path) {
             Ok(lines) if path.exists() => lines.iter().map(parse).collect(),
             _ => None,
         };
@@ -46,14 +47,14 @@ impl EpochCache {
     }
 
     /// Notes that there is a record of an epoch from an offset on; an epoch that is known already begins where it did.
-    pub(crate) fn assign(&mut self, epoch: i32, start: i64) -> Result<(), LogError> {
+    pub(crate) fn assign(&mut self, epoch: LeaderEpoch, start: i64) -> Result<(), LogError> {
         if self.begin(epoch, start) || self.in_file != self.entries.len() { self.write() } else { Ok(()) }
     }
 
     /// Notes that an epoch begins at an offset, which is the log's end. The file hears of it with the first record: a broker that
     /// starts begins an epoch in each of its logs, and most see no record in it. True: the epoch is new.
-    pub(crate) fn begin(&mut self, epoch: i32, start: i64) -> bool {
-        if epoch < 0 || self.latest().is_some_and(|latest| latest >= epoch) {
+    pub(crate) fn begin(&mut self, epoch: LeaderEpoch, start: i64) -> bool {
+        if !epoch.is_known() || self.latest().is_some_and(|latest| latest >= epoch) {
             return false;
         }
         // An epoch in which nothing was written ends where it began: the next one takes its place in lookups.
@@ -66,25 +67,25 @@ impl EpochCache {
     }
 
     /// The latest epoch.
-    pub fn latest(&self) -> Option<i32> {
+    pub fn latest(&self) -> Option<LeaderEpoch> {
         self.entries.last().map(|(epoch, _)| *epoch)
     }
 
     /// The epoch of an offset.
-    pub fn epoch_for_offset(&self, offset: i64) -> Option<i32> {
+    pub fn epoch_for_offset(&self, offset: i64) -> Option<LeaderEpoch> {
         self.entries.iter().rev().find(|(_, start)| *start <= offset).map(|(epoch, _)| *epoch)
     }
 
     /// The largest epoch that is at most the one asked for, and where it ends: where the next one begins, or at the log's
     /// end.
-    pub fn end_offset(&self, epoch: i32, log_end: i64) -> Option<(i32, i64)> {
+    pub fn end_offset(&self, epoch: LeaderEpoch, log_end: i64) -> Option<(LeaderEpoch, i64)> {
         let at = self.entries.iter().rposition(|(known, _)| *known <= epoch)?;
         let end = self.entries.get(at + 1).map_or(log_end, |(_, start)| *start);
         Some((self.entries[at].0, end))
     }
 
     /// Where the first known epoch above one begins.
-    pub fn start_of_next(&self, epoch: i32) -> Option<i64> {
+    pub fn start_of_next(&self, epoch: LeaderEpoch) -> Option<i64> {
         self.entries.iter().find(|(known, _)| *known > epoch).map(|(_, start)| *start)
     }
 
@@ -115,12 +116,12 @@ impl EpochCache {
     }
 
     /// The epochs that began before an offset, with their first offsets.
-    pub(crate) fn before(&self, offset: i64) -> Vec<(i32, i64)> {
+    pub(crate) fn before(&self, offset: i64) -> Vec<(LeaderEpoch, i64)> {
         self.entries.iter().copied().filter(|(_, start)| *start < offset).collect()
     }
 
     /// Replaces all entries, on disk too: no record of this log could bring them back.
-    pub(crate) fn replace(&mut self, entries: &[(i32, i64)]) -> Result<(), LogError> {
+    pub(crate) fn replace(&mut self, entries: &[(LeaderEpoch, i64)]) -> Result<(), LogError> {
         self.entries.clear();
         for (epoch, start) in entries {
             self.begin(*epoch, *start);
@@ -198,19 +199,19 @@ mod tests {
         let (mut cache, was_there) = EpochCache::open(&path);
         assert!(!was_there);
         for (epoch, start) in [(1, 0), (3, 10), (3, 99), (5, 20)] {
-            cache.assign(epoch, start).unwrap();
+            cache.assign(LeaderEpoch(epoch), start).unwrap();
         }
-        assert_eq!(cache.end_offset(0, 30), None);
-        assert_eq!(cache.end_offset(2, 30), Some((1, 10)));
-        assert_eq!(cache.end_offset(3, 30), Some((3, 20)));
-        assert_eq!(cache.end_offset(9, 30), Some((5, 30)));
-        assert_eq!(cache.epoch_for_offset(19), Some(3));
+        assert_eq!(cache.end_offset(LeaderEpoch(0), 30), None);
+        assert_eq!(cache.end_offset(LeaderEpoch(2), 30), Some((LeaderEpoch(1), 10)));
+        assert_eq!(cache.end_offset(LeaderEpoch(3), 30), Some((LeaderEpoch(3), 20)));
+        assert_eq!(cache.end_offset(LeaderEpoch(9), 30), Some((LeaderEpoch(5), 30)));
+        assert_eq!(cache.epoch_for_offset(19), Some(LeaderEpoch(3)));
         let (again, was_there) = EpochCache::open(&path);
         assert!(was_there);
         assert_eq!(again.entries, cache.entries);
         cache.truncate_from_start(15).unwrap();
-        assert_eq!(cache.entries, [(3, 15), (5, 20)]);
+        assert_eq!(cache.entries, [(LeaderEpoch(3), 15), (LeaderEpoch(5), 20)]);
         cache.truncate_from_end(20).unwrap();
-        assert_eq!(cache.entries, [(3, 15)]);
+        assert_eq!(cache.entries, [(LeaderEpoch(3), 15)]);
     }
 }

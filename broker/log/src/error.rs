@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use ottla_files::{Fault, FileError};
+use ottla_ids::LeaderEpoch;
 use ottla_wire::error_code::ErrorCode;
 
 use crate::segment_file::ToPath;
@@ -82,9 +83,9 @@ pub enum LogError {
     #[error("records from leader epoch {found} arrived after records from epoch {last}")]
     EpochWentBack {
         /// The log's.
-        last: i32,
+        last: LeaderEpoch,
         /// What came.
-        found: i32,
+        found: LeaderEpoch,
     },
     /// An idempotent producer's sequence has a gap, or goes back.
     #[error("producer {producer_id}: sequence {found} does not follow {last}")]

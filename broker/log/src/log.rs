@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_files::Durability;
+use ottla_ids::LeaderEpoch;
 use uuid::Uuid;
 
 pub use self::append::AppendInfo;
@@ -216,12 +217,12 @@ impl Log {
     // --- leader epochs ---
 
     /// Starts a new leader epoch at an offset.
-    pub fn begin_leader_epoch(&mut self, epoch: i32, start: i64) {
+    pub fn begin_leader_epoch(&mut self, epoch: LeaderEpoch, start: i64) {
         self.epochs.begin(epoch, start);
     }
 
     /// Latest epoch with a record.
-    pub fn latest_epoch(&self) -> Option<i32> {
+    pub fn latest_epoch(&self) -> Option<LeaderEpoch> {
         self.epochs.latest()
     }
 
@@ -238,22 +239,22 @@ impl Log {
     }
 
     /// The epochs that began before the end of the log, each with its first offset, in order.
-    pub fn epoch_starts(&self) -> Vec<(i32, i64)> {
+    pub fn epoch_starts(&self) -> Vec<(LeaderEpoch, i64)> {
         self.epochs.before(self.end_offset())
     }
 
     /// Epoch of an offset.
-    pub fn epoch_for_offset(&self, offset: i64) -> Option<i32> {
+    pub fn epoch_for_offset(&self, offset: i64) -> Option<LeaderEpoch> {
         self.epochs.epoch_for_offset(offset)
     }
 
     /// Largest epoch that is not larger than the given one, and its end.
-    pub fn end_offset_for_epoch(&self, epoch: i32) -> Option<(i32, i64)> {
+    pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, i64)> {
         self.epochs.end_offset(epoch, self.end_offset())
     }
 
     /// Start of the first epoch after the given one that has records in this log.
-    pub fn start_of_next_epoch(&self, epoch: i32) -> Option<i64> {
+    pub fn start_of_next_epoch(&self, epoch: LeaderEpoch) -> Option<i64> {
         self.epochs.start_of_next(epoch)
     }
 

@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use ottla_ids::LeaderEpoch;
+
 use crate::batch_reader::BatchReader;
 use crate::compaction::finish_swaps;
 use crate::cut_note::CutNote;
@@ -191,7 +193,11 @@ struct Recovery<'a> {
 
 impl Recovery<'_> {
     /// Reads every segment that was written to since the recovery point. Returns the leader epochs in them, with their first offsets.
-    fn run(&mut self, keeps_damage: bool, progress: &LoadProgress) -> Result<Vec<(i32, i64)>, LogError> {
+    fn run(
+        &mut self,
+        keeps_damage: bool,
+        progress: &LoadProgress,
+    ) -> Result<Vec<(LeaderEpoch, i64)>, LogError> {
         let mut epochs = Vec::new();
         let mut at = index_of(self.segments, self.recovery_point);
         while at < self.segments.len() {
@@ -310,8 +316,9 @@ fn repair_epochs(epochs: &mut EpochCache, has_epochs: bool, segments: &Segments)
         let file = segment.file()?;
         let mut headers = Headers::new(&file, 0);
         while let Some((header, _)) = headers.advance(segment)? {
-            if found.last().is_none_or(|(epoch, _)| *epoch < header.partition_leader_epoch) {
-                found.push((header.partition_leader_epoch, header.base_offset));
+            let epoch = LeaderEpoch(header.partition_leader_epoch);
+            if found.last().is_none_or(|(last, _)| *last < epoch) {
+                found.push((epoch, header.base_offset));
             }
         }
     }
@@ -427,7 +434,7 @@ fn list(directory: &Path) -> Result<Files, LogError> {
 fn check_segment(
     segment: &mut Segment,
     report: &mut LoadReport,
-    epochs: &mut Vec<(i32, i64)>,
+    epochs: &mut Vec<(LeaderEpoch, i64)>,
     progress: &LoadProgress,
 ) -> Result<(u64, i64, Option<String>), LogError> {
     segment.activate()?;
@@ -457,8 +464,9 @@ fn check_segment(
         }
         // Every entry that an index of the shortest interval has; recovery does not know the topic's setting.
         segment.note(&header, reader.position(), 4096)?;
-        if epochs.last().is_none_or(|(epoch, _)| *epoch < header.partition_leader_epoch) {
-            epochs.push((header.partition_leader_epoch, header.base_offset));
+        let epoch = LeaderEpoch(header.partition_leader_epoch);
+        if epochs.last().is_none_or(|(last, _)| *last < epoch) {
+            epochs.push((epoch, header.base_offset));
         }
         next_offset = header.next_offset();
         valid = reader.position() + header.total_length() as u64;

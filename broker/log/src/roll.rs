@@ -90,6 +90,7 @@ fn jitter(directory: &Path, jitter_ms_max: i64) -> i64 {
 #[cfg(test)]
 mod segment_limit_tests {
     use bytes::BytesMut;
+    use ottla_ids::LeaderEpoch;
     use ottla_wire::records::{BatchBuilder, BatchOptions};
     use uuid::Uuid;
 
@@ -108,7 +109,12 @@ mod segment_limit_tests {
         for time_ms in (0..200).step_by(10) {
             let mut builder = BatchBuilder::new(BatchOptions::default());
             builder.add(time_ms, None, Some(b"v"), &[]).unwrap();
-            log.append_as_leader(&mut BytesMut::from(&builder.finish().unwrap()[..]), 0, time_ms).unwrap();
+            log.append_as_leader(
+                &mut BytesMut::from(&builder.finish().unwrap()[..]),
+                LeaderEpoch(0),
+                time_ms,
+            )
+            .unwrap();
         }
         assert_eq!(log.segments.all().len(), 11);
     }

@@ -7,6 +7,7 @@ use std::fs::File;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use ottla_ids::LeaderEpoch;
 use ottla_wire::records::BatchHeader;
 
 use crate::error::LogError;
@@ -32,7 +33,7 @@ pub struct Found {
     /// Its offset.
     pub offset: i64,
     /// The leader epoch in which it was written.
-    pub leader_epoch: i32,
+    pub leader_epoch: LeaderEpoch,
 }
 
 /// A batch that holds a record new enough, unless all such records are before the log's start.
@@ -61,7 +62,7 @@ impl TimedBatch {
         for record in batch.heads(0).map_err(|error| damaged(error.to_string()))? {
             let record = record.map_err(|error| damaged(error.to_string()))?;
             if record.timestamp >= self.timestamp && record.offset >= self.log_start_offset {
-                let leader_epoch = self.header.partition_leader_epoch;
+                let leader_epoch = LeaderEpoch(self.header.partition_leader_epoch);
                 return Ok(Some(Found { timestamp: record.timestamp, offset: record.offset, leader_epoch }));
             }
         }

@@ -8,6 +8,7 @@ mod common;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use common::{abort, commit, compact_all, create, keyed, open, pairs, transactional};
+use ottla_ids::LeaderEpoch;
 use ottla_log::{LogConfig, LogError};
 use ottla_wire::compression::Codec;
 use proptest::prelude::*;
@@ -97,7 +98,7 @@ proptest! {
                     }).collect();
                     // Plain keys and those of transactions are different: their order at a reader is by marker, not by offset.
                     let codec = Codec::from_attributes(i16::from(codec)).unwrap();
-                    let info = log.append_as_leader(&mut keyed(&records, now_ms, codec), 0, now_ms).unwrap();
+                    let info = log.append_as_leader(&mut keyed(&records, now_ms, codec), LeaderEpoch(0), now_ms).unwrap();
                     for (offset, (key, value)) in (info.first_offset..).zip(records) {
                         match &value {
                             Some(value) => drop(expected.insert(key.clone(), value.clone())),
@@ -118,7 +119,7 @@ proptest! {
                         let sequence = &mut sequences[usize::from(producer)];
                         let mut batch = transactional(i64::from(producer), *sequence, &key, &value);
                         *sequence += 1;
-                        let info = log.append_as_leader(&mut batch, 0, now_ms).unwrap();
+                        let info = log.append_as_leader(&mut batch, LeaderEpoch(0), now_ms).unwrap();
                         all.insert(info.first_offset, (key.clone(), Some(value.clone())));
                         written.push((key, value));
                     }
@@ -145,7 +146,7 @@ proptest! {
                 let Some((aborted, written)) = open_transactions.remove(&producer) else { continue };
                 let id = i64::from(producer);
                 let mut marker = if aborted { abort(id) } else { commit(id) };
-                log.append_as_leader(&mut marker, 0, now_ms).unwrap();
+                log.append_as_leader(&mut marker, LeaderEpoch(0), now_ms).unwrap();
                 if !aborted {
                     expected.extend(written);
                 }
@@ -173,7 +174,7 @@ proptest! {
         // I55: the next sequence of each producer is still known.
         for (producer, sequence) in sequences.iter().enumerate().filter(|(_, sequence)| **sequence > 0) {
             let mut again = transactional(i64::try_from(producer).unwrap(), sequence - 1, b"x", b"y");
-            let told = log.append_as_leader(&mut again, 0, now_ms);
+            let told = log.append_as_leader(&mut again, LeaderEpoch(0), now_ms);
             if open_transactions.keys().any(|open| usize::from(*open) == producer) {
                 prop_assert!(told.unwrap().is_duplicate);
             } else {

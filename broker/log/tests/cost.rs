@@ -9,6 +9,7 @@ use std::path::Path;
 
 use bytes::BytesMut;
 use common::{create, path};
+use ottla_ids::LeaderEpoch;
 use ottla_log::{Log, LogConfig, OpenOptions};
 use ottla_wire::records::{BatchBuilder, BatchOptions};
 
@@ -54,7 +55,7 @@ fn tiny_segments_do_not_multiply_what_a_client_sends() {
         let mut send = |log: &mut Log, producer_id, timestamp| {
             let mut batch = batch(producer_id, 0, timestamp);
             sent += batch.len() as u64;
-            log.append_as_leader(&mut batch, 0, timestamp).unwrap();
+            log.append_as_leader(&mut batch, LeaderEpoch(0), timestamp).unwrap();
         };
         for producer_id in 0..PRODUCERS {
             send(&mut log, producer_id, 0);
@@ -82,7 +83,7 @@ fn no_producer_is_forgotten_with_the_segments_that_are_deleted() {
         let directory = in_memory();
         let mut log = create(directory.path(), config.clone());
         for producer_id in 0..PRODUCERS {
-            log.append_as_leader(&mut batch(producer_id, 7, 5), 0, 5).unwrap();
+            log.append_as_leader(&mut batch(producer_id, 7, 5), LeaderEpoch(0), 5).unwrap();
             if producer_id == flushed {
                 log.flush().unwrap();
             }
@@ -98,7 +99,7 @@ fn no_producer_is_forgotten_with_the_segments_that_are_deleted() {
         let mut log = Log::open(&path(directory.path()), config.clone(), options).unwrap().0;
         assert_eq!(log.producers().len(), 400, "{deleted} deleted, {flushed} flushed");
         for producer_id in 0..PRODUCERS {
-            let repeated = log.append_as_leader(&mut batch(producer_id, 7, 5), 0, 5).unwrap();
+            let repeated = log.append_as_leader(&mut batch(producer_id, 7, 5), LeaderEpoch(0), 5).unwrap();
             assert!(repeated.is_duplicate, "{producer_id}: {deleted} deleted, {flushed} flushed");
         }
     }
@@ -112,7 +113,7 @@ fn closed_segments_ask_for_a_flush() {
     let append = |log: &mut Log| {
         let mut large = BatchBuilder::new(BatchOptions::default());
         large.add(5, None, Some(&vec![0; 600_000]), &[]).unwrap();
-        log.append_as_leader(&mut BytesMut::from(&large.finish().unwrap()[..]), 0, 5).unwrap();
+        log.append_as_leader(&mut BytesMut::from(&large.finish().unwrap()[..]), LeaderEpoch(0), 5).unwrap();
     };
     append(&mut log);
     append(&mut log);

@@ -6,6 +6,7 @@ mod common;
 
 use bytes::{Bytes, BytesMut};
 use common::{abort, create, pairs, path, plain, transactional};
+use ottla_ids::LeaderEpoch;
 use ottla_log::{Log, LogConfig, LogError, OpenOptions, TimeQuery, directory, snapshot};
 use ottla_wire::records::set_base_offset;
 use proptest::prelude::*;
@@ -22,10 +23,10 @@ fn filled(root: &std::path::Path) -> Vec<(i64, Vec<u8>, Option<Vec<u8>>)> {
 fn filled_with(root: &std::path::Path, config: LogConfig) -> Vec<(i64, Vec<u8>, Option<Vec<u8>>)> {
     let mut log = create(root, config);
     for n in 0..12 {
-        log.append_as_leader(&mut transactional(9, n, b"k", b"v"), n / 4, 5).unwrap();
+        log.append_as_leader(&mut transactional(9, n, b"k", b"v"), LeaderEpoch(n / 4), 5).unwrap();
     }
-    log.append_as_leader(&mut abort(9), 3, 5).unwrap();
-    log.append_as_leader(&mut plain(2, 9), 3, 9).unwrap();
+    log.append_as_leader(&mut abort(9), LeaderEpoch(3), 5).unwrap();
+    log.append_as_leader(&mut plain(2, 9), LeaderEpoch(3), 9).unwrap();
     let all = pairs(&log);
     log.close().unwrap();
     all
@@ -37,7 +38,7 @@ fn damage_before_the_recovery_point_is_said_and_nothing_is_changed() {
     let root = tempfile::tempdir().unwrap();
     let mut log = create(root.path(), LogConfig::default());
     for n in 0..10 {
-        log.append_as_leader(&mut plain(1, n), 0, n).unwrap();
+        log.append_as_leader(&mut plain(1, n), LeaderEpoch(0), n).unwrap();
     }
     drop(log);
     let data = path(root.path()).join("00000000000000000000.log");
@@ -109,7 +110,7 @@ fn a_missing_data_file_is_said_and_nothing_is_changed() {
         assert_eq!((log.end_offset(), report.cut_at, report.is_short), (*base, Some(*base), true));
         let kept: Vec<_> = all.iter().filter(|record| record.0 < *base).cloned().collect();
         assert_eq!(pairs(&log), kept);
-        log.append_as_leader(&mut plain(1, 50), 9, 50).unwrap();
+        log.append_as_leader(&mut plain(1, 50), LeaderEpoch(9), 50).unwrap();
         log.close().unwrap();
         let options = OpenOptions { clean_shutdown, keeps_damage: true, ..OpenOptions::default() };
         let log = Log::open(&path(root.path()), small(), options).unwrap().0;
@@ -166,8 +167,8 @@ fn lost_transaction_indexes_are_built_again() {
             let root = tempfile::tempdir().unwrap();
             let mut log = create(root.path(), config.clone());
             for sequence in 0..10 {
-                log.append_as_leader(&mut transactional(9, sequence, b"k", b"v"), 0, 5).unwrap();
-                log.append_as_leader(&mut abort(9), 0, 5).unwrap();
+                log.append_as_leader(&mut transactional(9, sequence, b"k", b"v"), LeaderEpoch(0), 5).unwrap();
+                log.append_as_leader(&mut abort(9), LeaderEpoch(0), 5).unwrap();
             }
             let options =
                 OpenOptions { recovery_point: log.end_offset(), clean_shutdown, ..OpenOptions::default() };
@@ -228,13 +229,13 @@ fn files_that_were_removed_on_purpose_are_not_missing() {
     let truncation: Change = |mut log, _| {
         log.truncate_to(5).unwrap();
         for _ in 0..20 {
-            log.append_as_leader(&mut plain(2, 50), 9, 50).unwrap();
+            log.append_as_leader(&mut plain(2, 50), LeaderEpoch(9), 50).unwrap();
         }
     };
     let new_start: Change = |mut log, _| {
         log.truncate_fully_and_start_at(1_000).unwrap();
         for _ in 0..20 {
-            log.append_as_leader(&mut plain(2, 50), 9, 50).unwrap();
+            log.append_as_leader(&mut plain(2, 50), LeaderEpoch(9), 50).unwrap();
         }
     };
     let compaction: Change = |mut log, _| {
@@ -284,14 +285,14 @@ fn a_follower_refuses_a_batch_with_a_flipped_byte() {
         }
         let mut bad = good.clone();
         bad[at] ^= 0x10;
-        match log.append_as_follower(&bad.freeze(), 0) {
+        match log.append_as_follower(&bad.freeze(), LeaderEpoch(0)) {
             Err(LogError::Malformed { .. } | LogError::NotContiguous { .. }) => {}
             // A length beyond the end is a batch that has not come whole.
             Ok(info) => assert!(info.last_offset < info.first_offset && (8..12).contains(&at), "byte {at}"),
             other => panic!("byte {at}: {other:?}"),
         }
     }
-    assert_eq!(log.append_as_follower(&good.freeze(), 0).unwrap().last_offset, 1);
+    assert_eq!(log.append_as_follower(&good.freeze(), LeaderEpoch(0)).unwrap().last_offset, 1);
 }
 
 /// The names of all files of the log.
@@ -336,7 +337,7 @@ proptest! {
         let end = log.end_offset();
         let mut next = BytesMut::from(&plain(1, 50)[..]);
         set_base_offset(&mut next, end);
-        prop_assert_eq!(log.append_as_leader(&mut next, 9, 50).unwrap().first_offset, end);
+        prop_assert_eq!(log.append_as_leader(&mut next, LeaderEpoch(9), 50).unwrap().first_offset, end);
         let _ = log.segments().find_time(TimeQuery::AtOrAfter(3));
         let _ = log.segments().find_time(TimeQuery::Newest);
         let _ = log.segments().aborted_transactions(0, end);
@@ -369,7 +370,7 @@ proptest! {
         let from = at.index(sent.len());
         sent.truncate(from);
         sent.extend(noise);
-        if let Ok(info) = log.append_as_follower(&Bytes::from(sent), 0) {
+        if let Ok(info) = log.append_as_follower(&Bytes::from(sent), LeaderEpoch(0)) {
             prop_assert!(info.last_offset < info.first_offset);
         }
         prop_assert_eq!(log.end_offset(), 0);

@@ -6,6 +6,7 @@ mod common;
 
 use bytes::{Bytes, BytesMut};
 use common::{create, open, pairs, path, plain};
+use ottla_ids::LeaderEpoch;
 use ottla_log::{Log, LogConfig, LogError, OpenOptions, directory, remove_files};
 use ottla_wire::records::{set_base_offset, set_partition_leader_epoch};
 use uuid::Uuid;
@@ -36,7 +37,7 @@ fn segments_roll_by_the_time_of_their_records() {
     let mut log = create(directory.path(), LogConfig { segment_ms: 1_000, ..LogConfig::default() });
     for timestamp in [0, 1_000, 500, 1_001, 1_500, 2_002] {
         // The clock is far ahead of the records.
-        log.append_as_leader(&mut plain(1, timestamp), 0, 900_000).unwrap();
+        log.append_as_leader(&mut plain(1, timestamp), LeaderEpoch(0), 900_000).unwrap();
     }
     assert_eq!(bases(directory.path()), [0, 3, 5]);
 }
@@ -48,10 +49,10 @@ fn jitter_lets_segments_of_different_logs_roll_at_different_times() {
     let ages = (0..20).map(|partition| {
         let path = directory.path().join(format!("topic-{partition}"));
         let mut log = Log::create(&path, Uuid::nil(), config.clone(), 0).unwrap();
-        log.append_as_leader(&mut plain(1, 0), 0, 0).unwrap();
+        log.append_as_leader(&mut plain(1, 0), LeaderEpoch(0), 0).unwrap();
         (1..=1_001)
             .find(|timestamp| {
-                log.append_as_leader(&mut plain(1, *timestamp), 0, 0).unwrap();
+                log.append_as_leader(&mut plain(1, *timestamp), LeaderEpoch(0), 0).unwrap();
                 path.join(format!("{timestamp:020}.log")).exists()
             })
             .unwrap()
@@ -70,7 +71,7 @@ fn a_time_stamp_in_the_future_does_not_hold_a_segment_for_ever() {
     )
     .unwrap();
     for _ in 0..40 {
-        log.append_as_leader(&mut plain(1, now_ms + 1_000_000_000), 0, now_ms).unwrap();
+        log.append_as_leader(&mut plain(1, now_ms + 1_000_000_000), LeaderEpoch(0), now_ms).unwrap();
     }
     assert!(log.delete_old_segments(now_ms, 40).unwrap().is_empty());
     assert!(!log.delete_old_segments(now_ms + 60_000, 40).unwrap().is_empty());
@@ -84,7 +85,7 @@ fn old_files_have_names_that_no_later_log_has() {
     let renamed = [0, 1].map(|_| {
         let mut log = create(root.path(), LogConfig { retention_bytes: 1, ..config() });
         for _ in 0..40 {
-            log.append_as_leader(&mut plain(1, 5), 0, 5).unwrap();
+            log.append_as_leader(&mut plain(1, 5), LeaderEpoch(0), 5).unwrap();
         }
         log.update_high_watermark(40);
         let renamed = log.delete_old_segments(10, 40).unwrap();
@@ -98,7 +99,7 @@ fn old_files_have_names_that_no_later_log_has() {
 fn a_log_is_made_only_where_nothing_is() {
     let root = tempfile::tempdir().unwrap();
     let mut log = create(root.path(), config());
-    log.append_as_leader(&mut plain(1, 5), 0, 5).unwrap();
+    log.append_as_leader(&mut plain(1, 5), LeaderEpoch(0), 5).unwrap();
     log.close().unwrap();
     Log::create(&path(root.path()), Uuid::from_u128(8), config(), 0).unwrap_err();
     assert_eq!(directory::read_topic_id(&path(root.path())).unwrap(), Some(Uuid::from_u128(7)));
@@ -110,7 +111,7 @@ fn deleted_files_are_renamed_and_readers_go_on() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = create(directory.path(), LogConfig { retention_bytes: 1, ..config() });
     for _ in 0..40 {
-        log.append_as_leader(&mut plain(1, 5), 0, 5).unwrap();
+        log.append_as_leader(&mut plain(1, 5), LeaderEpoch(0), 5).unwrap();
     }
     log.update_high_watermark(40);
     let slice = log.read(0, 1_000, 40, true).unwrap();
@@ -127,7 +128,7 @@ fn segments_below_the_log_start_go_whatever_the_policy() {
     let mut log =
         create(directory.path(), LogConfig { deletes: false, compacts: true, retention_ms: 1, ..config() });
     for _ in 0..60 {
-        log.append_as_leader(&mut plain(1, 5), 0, 5).unwrap();
+        log.append_as_leader(&mut plain(1, 5), LeaderEpoch(0), 5).unwrap();
     }
     assert!(log.delete_old_segments(1 << 40, 60).unwrap().is_empty());
     log.increment_log_start_offset(40).unwrap();
@@ -141,15 +142,15 @@ fn a_flush_speaks_for_what_was_there_when_it_began() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = create(directory.path(), config());
     for _ in 0..30 {
-        log.append_as_leader(&mut plain(1, 5), 0, 5).unwrap();
+        log.append_as_leader(&mut plain(1, 5), LeaderEpoch(0), 5).unwrap();
     }
     let mut ticket = log.begin_flush().unwrap();
-    log.append_as_leader(&mut plain(1, 5), 0, 5).unwrap();
+    log.append_as_leader(&mut plain(1, 5), LeaderEpoch(0), 5).unwrap();
     ticket.sync().unwrap();
     assert_eq!(log.finish_flush(ticket).unwrap(), 30);
     let mut ticket = log.begin_flush().unwrap();
     log.truncate_to(29).unwrap();
-    log.append_as_leader(&mut plain(5, 5), 0, 5).unwrap();
+    log.append_as_leader(&mut plain(5, 5), LeaderEpoch(0), 5).unwrap();
     ticket.sync().unwrap();
     assert_eq!(log.finish_flush(ticket).unwrap(), 29, "what came behind the cut is not synced");
     let never_synced = log.begin_flush().unwrap();
@@ -162,16 +163,19 @@ fn a_follower_takes_rising_epochs_up_to_its_leaders() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = create(directory.path(), config());
     let join = |batches: &[BytesMut]| Bytes::from(batches.concat());
-    log.append_as_follower(&join(&[at(0, 1), at(1, 3)]), 4).unwrap();
+    log.append_as_follower(&join(&[at(0, 1), at(1, 3)]), LeaderEpoch(4)).unwrap();
     assert_eq!(log.end_offset(), 2);
-    let refused = log.append_as_follower(&join(&[at(2, 2)]), 4);
-    assert!(matches!(refused, Err(LogError::EpochWentBack { last: 3, found: 2 })), "{refused:?}");
-    let refused = log.append_as_follower(&join(&[at(2, 4), at(3, 3)]), 4);
+    let refused = log.append_as_follower(&join(&[at(2, 2)]), LeaderEpoch(4));
+    assert!(
+        matches!(refused, Err(LogError::EpochWentBack { last: LeaderEpoch(3), found: LeaderEpoch(2) })),
+        "{refused:?}"
+    );
+    let refused = log.append_as_follower(&join(&[at(2, 4), at(3, 3)]), LeaderEpoch(4));
     assert!(matches!(refused, Err(LogError::EpochWentBack { .. })), "{refused:?}");
-    let refused = log.append_as_follower(&join(&[at(1, 4)]), 4);
+    let refused = log.append_as_follower(&join(&[at(1, 4)]), LeaderEpoch(4));
     assert!(matches!(refused, Err(LogError::NotContiguous { expected: 2, found: 1 })), "{refused:?}");
     assert_eq!(log.end_offset(), 2);
-    log.append_as_follower(&join(&[at(2, 4), at(3, 5)]), 4).unwrap();
+    log.append_as_follower(&join(&[at(2, 4), at(3, 5)]), LeaderEpoch(4)).unwrap();
     assert_eq!(log.end_offset(), 3, "a batch of an epoch that the leader does not know is not its own");
 }
 
@@ -181,15 +185,18 @@ fn an_epoch_without_records_is_forgotten() {
     for by_truncation in [true, false] {
         let directory = tempfile::tempdir().unwrap();
         let mut log = create(directory.path(), config());
-        log.append_as_follower(&Bytes::from(at(0, 1)), 1).unwrap();
-        log.begin_leader_epoch(5, 1);
-        assert_eq!(log.latest_epoch(), Some(5));
+        log.append_as_follower(&Bytes::from(at(0, 1)), LeaderEpoch(1)).unwrap();
+        log.begin_leader_epoch(LeaderEpoch(5), 1);
+        assert_eq!(log.latest_epoch(), Some(LeaderEpoch(5)));
         if by_truncation {
             log.truncate_to(1).unwrap();
-            assert_eq!(log.latest_epoch(), Some(1));
+            assert_eq!(log.latest_epoch(), Some(LeaderEpoch(1)));
         }
-        log.append_as_follower(&Bytes::from(at(1, 4)), 6).unwrap();
-        assert_eq!((log.latest_epoch(), log.epoch_for_offset(1)), (Some(4), Some(4)));
+        log.append_as_follower(&Bytes::from(at(1, 4)), LeaderEpoch(6)).unwrap();
+        assert_eq!(
+            (log.latest_epoch(), log.epoch_for_offset(1)),
+            (Some(LeaderEpoch(4)), Some(LeaderEpoch(4)))
+        );
     }
 }
 
@@ -199,7 +206,7 @@ fn a_copy_takes_the_place_of_the_original() {
     let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let mut original = create(one.path(), config());
     for n in 0..60 {
-        original.append_as_leader(&mut plain(1, n), i32::try_from(n / 20).unwrap(), n).unwrap();
+        original.append_as_leader(&mut plain(1, n), LeaderEpoch(i32::try_from(n / 20).unwrap()), n).unwrap();
     }
     original.increment_log_start_offset(7).unwrap();
     let name = directory::future_directory_name("t", 0);
@@ -214,7 +221,7 @@ fn a_copy_takes_the_place_of_the_original() {
     while copy.end_offset() < original.end_offset() {
         let slice = original.read(next, 300, original.end_offset(), true).unwrap();
         // The batch that holds the copy's end; here batches have one record each.
-        copy.append_as_follower(&slice.to_bytes().unwrap(), 9).unwrap();
+        copy.append_as_follower(&slice.to_bytes().unwrap(), LeaderEpoch(9)).unwrap();
         next = copy.end_offset();
     }
     let slice = copy.read(50, 500, 60, true).unwrap();
@@ -222,13 +229,13 @@ fn a_copy_takes_the_place_of_the_original() {
     let gone = original.rename_for_deletion().unwrap();
     assert!(gone.exists() && !path(one.path()).exists());
     assert_eq!(slice.to_bytes().unwrap().len(), slice.length);
-    copy.append_as_leader(&mut plain(1, 99), 3, 99).unwrap();
+    copy.append_as_leader(&mut plain(1, 99), LeaderEpoch(3), 99).unwrap();
     copy.roll().unwrap();
-    copy.append_as_leader(&mut plain(1, 99), 4, 99).unwrap();
-    let (before, epochs) = (pairs(&copy), copy.end_offset_for_epoch(1));
+    copy.append_as_leader(&mut plain(1, 99), LeaderEpoch(4), 99).unwrap();
+    let (before, epochs) = (pairs(&copy), copy.end_offset_for_epoch(LeaderEpoch(1)));
     copy.close().unwrap();
     let options = OpenOptions { log_start_offset: 7, ..Default::default() };
     let (copy, _) = Log::open(&path(two.path()), config(), options).unwrap();
-    assert_eq!((pairs(&copy), copy.end_offset_for_epoch(1)), (before, epochs));
+    assert_eq!((pairs(&copy), copy.end_offset_for_epoch(LeaderEpoch(1))), (before, epochs));
     assert_eq!((copy.log_start_offset(), copy.end_offset()), (7, 62));
 }

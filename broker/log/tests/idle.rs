@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicIsize, Ordering};
 
 use common::plain;
+use ottla_ids::LeaderEpoch;
 use ottla_log::{Log, LogConfig, OpenOptions, TimeQuery};
 use uuid::Uuid;
 
@@ -103,7 +104,7 @@ fn idle_partitions_take_little_memory_and_no_file_handle() {
     let files_before = open_files();
     let twelve = |log: &mut Log| {
         for timestamp in 0..12 {
-            log.append_as_leader(&mut plain(1, timestamp), 0, timestamp).unwrap();
+            log.append_as_leader(&mut plain(1, timestamp), LeaderEpoch(0), timestamp).unwrap();
         }
     };
 
@@ -119,8 +120,8 @@ fn idle_partitions_take_little_memory_and_no_file_handle() {
     let resting = live_bytes();
     for log in &mut logs {
         assert_eq!(log.read(0, 500, 12, true).unwrap().position, 0);
-        log.begin_leader_epoch(1, 12);
-        assert_eq!(log.append_as_leader(&mut plain(1, 12), 1, 12).unwrap().first_offset, 12);
+        log.begin_leader_epoch(LeaderEpoch(1), 12);
+        assert_eq!(log.append_as_leader(&mut plain(1, 12), LeaderEpoch(1), 12).unwrap().first_offset, 12);
         assert_eq!(log.segments().find_time(TimeQuery::AtOrAfter(12)).unwrap().unwrap().offset, 12);
     }
     assert!(open_files() >= files_before + PARTITIONS, "those that are written to have theirs open");
@@ -152,7 +153,7 @@ fn idle_partitions_take_little_memory_and_no_file_handle() {
     let produced = Logs::on_disk(1 << 20, |log| {
         for sequence in 0..12 {
             let mut batch = common::idempotent(7, sequence);
-            log.append_as_leader(&mut batch, 0, 1).unwrap();
+            log.append_as_leader(&mut batch, LeaderEpoch(0), 1).unwrap();
         }
     });
     let (logs, with_producer) = produced.opened();

@@ -5,6 +5,7 @@
 use std::path::Path;
 
 use bytes::{Bytes, BytesMut};
+use ottla_ids::LeaderEpoch;
 use ottla_log::{Log, LogConfig, LogError, OpenOptions, TimeQuery, Timed};
 use ottla_wire::records::{BatchBuilder, BatchOptions, Batches};
 use proptest::prelude::*;
@@ -42,13 +43,17 @@ fn open(path: &Path, options: OpenOptions) -> Log {
 fn truncating_at_the_end_forgets_an_epoch_without_records() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = create(directory.path());
-    log.append_as_leader(&mut batch(&[b"a", b"b"], 1, None), 0, 1).unwrap();
-    log.begin_leader_epoch(3, 2);
-    assert_eq!(log.latest_epoch(), Some(3));
+    log.append_as_leader(&mut batch(&[b"a", b"b"], 1, None), LeaderEpoch(0), 1).unwrap();
+    log.begin_leader_epoch(LeaderEpoch(3), 2);
+    assert_eq!(log.latest_epoch(), Some(LeaderEpoch(3)));
     log.truncate_to(2).unwrap();
-    assert_eq!((log.latest_epoch(), log.end_offset()), (Some(0), 2));
+    assert_eq!((log.latest_epoch(), log.end_offset()), (Some(LeaderEpoch(0)), 2));
     drop(log);
-    assert_eq!(open(directory.path(), OpenOptions::default()).latest_epoch(), Some(0), "on disk as well");
+    assert_eq!(
+        open(directory.path(), OpenOptions::default()).latest_epoch(),
+        Some(LeaderEpoch(0)),
+        "on disk as well"
+    );
 }
 
 /// Every value from an offset on, read slice by slice.
@@ -110,7 +115,7 @@ proptest! {
             match step {
                 Step::Append(records) => {
                     let slices: Vec<&[u8]> = records.iter().map(Vec::as_slice).collect();
-                    let info = log.append_as_leader(&mut batch(&slices, 1_000, None), epoch, 1_000).unwrap();
+                    let info = log.append_as_leader(&mut batch(&slices, 1_000, None), LeaderEpoch(epoch), 1_000).unwrap();
                     model.push((info.first_offset, records));
                 }
                 Step::Truncate(share) => {
@@ -159,7 +164,7 @@ fn a_read_ends_between_batches_and_before_its_limit() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = create(directory.path());
     for _ in 0..20 {
-        log.append_as_leader(&mut batch(&[b"aaaa", b"bbbb"], 5, None), 0, 5).unwrap();
+        log.append_as_leader(&mut batch(&[b"aaaa", b"bbbb"], 5, None), LeaderEpoch(0), 5).unwrap();
     }
     let one = log.read(0, 1, 40, true).unwrap();
     assert_eq!(one.next_offset_max, 2);
@@ -178,10 +183,10 @@ fn caches_are_made_anew() {
     let mut log = create(directory.path());
     for n in 0..60 {
         let mut records = batch(&[b"some value of some length"], n, Some((9, i32::try_from(n).unwrap())));
-        log.append_as_leader(&mut records, i32::try_from(n / 20).unwrap(), n).unwrap();
+        log.append_as_leader(&mut records, LeaderEpoch(i32::try_from(n / 20).unwrap()), n).unwrap();
     }
     let expected = values(&log, 0, 700);
-    let epochs: Vec<_> = (0..4).map(|epoch| log.end_offset_for_epoch(epoch)).collect();
+    let epochs: Vec<_> = (0..4).map(|epoch| log.end_offset_for_epoch(LeaderEpoch(epoch))).collect();
     log.close().unwrap();
     let path = directory.path().join("t-0");
     let is_cache =
@@ -201,11 +206,12 @@ fn caches_are_made_anew() {
             );
             assert_eq!(values(&log, 0, 700), expected, "without {cache}");
             assert_eq!(
-                (0..4).map(|epoch| log.end_offset_for_epoch(epoch)).collect::<Vec<_>>(),
+                (0..4).map(|epoch| log.end_offset_for_epoch(LeaderEpoch(epoch))).collect::<Vec<_>>(),
                 epochs,
                 "without {cache}"
             );
-            let again = log.append_as_leader(&mut batch(&[b"x"], 59, Some((9, 59))), 5, 59).unwrap();
+            let again =
+                log.append_as_leader(&mut batch(&[b"x"], 59, Some((9, 59))), LeaderEpoch(5), 59).unwrap();
             assert!(again.is_duplicate, "without {cache}");
             log.close().unwrap();
         }
@@ -218,7 +224,7 @@ fn every_flipped_byte_is_noticed() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = create(directory.path());
     for n in 0..4u8 {
-        log.append_as_leader(&mut batch(&[&[n; 20]], 5, None), 0, 5).unwrap();
+        log.append_as_leader(&mut batch(&[&[n; 20]], 5, None), LeaderEpoch(0), 5).unwrap();
     }
     let expected = values(&log, 0, 10_000);
     drop(log);
@@ -250,7 +256,8 @@ fn times_are_found_inside_batches() {
         for k in 0..3 {
             builder.add(n * 100 + k * 10, None, Some(&[0; 50]), &[]).unwrap();
         }
-        log.append_as_leader(&mut BytesMut::from(&builder.finish().unwrap()[..]), 0, n * 100).unwrap();
+        log.append_as_leader(&mut BytesMut::from(&builder.finish().unwrap()[..]), LeaderEpoch(0), n * 100)
+            .unwrap();
     }
     let at = |timestamp| {
         log.segments()
@@ -270,7 +277,7 @@ fn times_are_found_inside_batches() {
     };
     drop((log, directory));
     let found = batch.first_record().unwrap().unwrap();
-    assert_eq!((found.offset, found.timestamp, found.leader_epoch), (128, 4_220, 0));
+    assert_eq!((found.offset, found.timestamp, found.leader_epoch), (128, 4_220, LeaderEpoch(0)));
 }
 
 #[test]
@@ -278,7 +285,7 @@ fn retention_takes_whole_segments_oldest_first_and_below_the_high_watermark() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = create(directory.path());
     for n in 0..100 {
-        log.append_as_leader(&mut batch(&[&[0; 100]], n, None), 0, n).unwrap();
+        log.append_as_leader(&mut batch(&[&[0; 100]], n, None), LeaderEpoch(0), n).unwrap();
     }
     log.set_config(LogConfig { retention_bytes: 5_000, retention_ms: -1, ..config() });
     assert!(log.delete_old_segments(1_000, 5).unwrap().is_empty());
@@ -298,7 +305,7 @@ fn retention_takes_whole_segments_oldest_first_and_below_the_high_watermark() {
 fn a_flush_counts_for_the_log_that_it_was_begun_with() {
     let (first, second) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let mut old = create(first.path());
-    old.append_as_leader(&mut batch(&[b"x"], 0, None), 0, 0).unwrap();
+    old.append_as_leader(&mut batch(&[b"x"], 0, None), LeaderEpoch(0), 0).unwrap();
     let mut ticket = old.begin_flush().unwrap();
     old.rename_for_deletion().unwrap();
     assert!(ticket.sync().is_err(), "its directory has another name");

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use common::path;
+use ottla_ids::LeaderEpoch;
 use ottla_log::{Log, LogConfig, OpenOptions, TimeQuery};
 use ottla_wire::records::{BatchBuilder, BatchOptions, Batches};
 
@@ -50,7 +51,8 @@ fn work(root: &std::path::Path) {
         for offset in end..=end + steps % 4 {
             builder.add(offset, None, Some(&value(offset)), &[]).unwrap();
         }
-        log.append_as_leader(&mut BytesMut::from(&builder.finish().unwrap()[..]), 1, end).unwrap();
+        log.append_as_leader(&mut BytesMut::from(&builder.finish().unwrap()[..]), LeaderEpoch(1), end)
+            .unwrap();
         log.update_high_watermark(log.end_offset());
         match steps % 50 {
             7 => log.roll().unwrap(),

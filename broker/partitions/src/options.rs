@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use ottla_ids::BrokerId;
 use ottla_security::PeerSecurity;
 use ottla_tier_store::TierStore;
 
@@ -12,7 +13,7 @@ use crate::recovery::Recovery;
 #[derive(Debug, Clone)]
 pub struct ReplicaOptions {
     /// `node.id`.
-    pub broker_id: i32,
+    pub broker_id: BrokerId,
     /// `log.dirs`, at least one.
     pub log_dirs: Vec<PathBuf>,
     /// Name of the listener by which brokers reach each other. Default PLAINTEXT.
@@ -57,7 +58,7 @@ pub struct ReplicaOptions {
 
 impl ReplicaOptions {
     /// Kafka's defaults.
-    pub fn new(broker_id: i32, log_dirs: Vec<PathBuf>) -> Self {
+    pub fn new(broker_id: BrokerId, log_dirs: Vec<PathBuf>) -> Self {
         Self {
             broker_id,
             log_dirs,

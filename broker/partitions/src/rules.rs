@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_ids::{BrokerId, LeaderEpoch};
 use ottla_log::LogConfig;
 use ottla_metadata::config::{self, SchemaValidation, TierLimits, TopicConfig};
 use ottla_metadata::image::MetadataImage;
@@ -158,22 +159,22 @@ impl Rules {
     pub fn of(
         image: &MetadataImage,
         properties: &BTreeMap<String, String>,
-        broker_id: i32,
+        broker_id: BrokerId,
         topic: &str,
     ) -> Self {
         let throttled = |property: &str| {
-            let value = config::topic_value(image, properties, Some(broker_id), topic, property);
+            let value = config::topic_value(image, properties, Some(broker_id.0), topic, property);
             ThrottledReplicas::parse(&value.unwrap_or_default(), broker_id)
         };
         let throttled_leaders = throttled("leader.replication.throttled.replicas");
         let throttled_followers = throttled("follower.replication.throttled.replicas");
         let schemas = SchemaValidation::of(image, topic);
-        let topic = TopicConfig::effective(image, properties, broker_id, topic);
-        let expiration = config::broker_value(image, properties, Some(broker_id), PRODUCER_ID_EXPIRATION);
+        let topic = TopicConfig::effective(image, properties, broker_id.0, topic);
+        let expiration = config::broker_value(image, properties, Some(broker_id.0), PRODUCER_ID_EXPIRATION);
         let producer_id_expiration_ms = expiration
             .and_then(|text| text.trim().parse().ok())
             .unwrap_or_else(|| config::get_i64(properties, PRODUCER_ID_EXPIRATION));
-        let skips = config::broker_value(image, properties, Some(broker_id), NEW_REPLICAS_SKIP_STORE);
+        let skips = config::broker_value(image, properties, Some(broker_id.0), NEW_REPLICAS_SKIP_STORE);
         Self {
             tier: tier_rules(&topic, skips.is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))),
             throttled_leaders,
@@ -189,7 +190,7 @@ impl Rules {
     /// The defaults, with every replica under the throttle.
     #[cfg(test)]
     pub fn default_throttled() -> std::sync::Arc<Self> {
-        let defaults = Self::of(&MetadataImage::default(), &BTreeMap::new(), 1, "");
+        let defaults = Self::of(&MetadataImage::default(), &BTreeMap::new(), BrokerId(1), "");
         let (throttled_leaders, throttled_followers) = (ThrottledReplicas::All, ThrottledReplicas::All);
         std::sync::Arc::new(Self { throttled_leaders, throttled_followers, ..defaults })
     }
@@ -394,7 +395,7 @@ pub struct ProduceRefusal {
     /// Invalid records: index in the batch, and what is wrong.
     pub record_errors: Vec<(i32, String)>,
     /// With `NOT_LEADER_OR_FOLLOWER`: the leader and its epoch, or -1 if unknown.
-    pub current_leader: Option<(i32, i32)>,
+    pub current_leader: Option<(BrokerId, LeaderEpoch)>,
 }
 
 impl From<ErrorCode> for ProduceRefusal {
@@ -412,7 +413,7 @@ mod tests {
     #[test]
     fn empty_compressed_blocks_count_as_work() {
         let properties = [("message.max.bytes".to_owned(), "10000000".to_owned())].into();
-        let rules = Rules::of(&MetadataImage::default(), &properties, 1, "t");
+        let rules = Rules::of(&MetadataImage::default(), &properties, BrokerId(1), "t");
         let check = |padding_bytes: usize| {
             let mut builder =
                 BatchBuilder::new(BatchOptions { codec: Codec::Gzip, ..BatchOptions::default() });
@@ -433,7 +434,7 @@ mod tests {
 
     #[test]
     fn the_tables_of_compressed_blocks_count_as_work() {
-        let rules = Rules::of(&MetadataImage::default(), &BTreeMap::new(), 1, "t");
+        let rules = Rules::of(&MetadataImage::default(), &BTreeMap::new(), BrokerId(1), "t");
         let batch = |value_bytes: usize, tables: usize| {
             let mut builder =
                 BatchBuilder::new(BatchOptions { codec: Codec::Gzip, ..BatchOptions::default() });
@@ -463,7 +464,7 @@ mod tests {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.add(0, None, Some(&vec![7; value_bytes]), &[]).unwrap();
         let request = ClientRequest { acks: 1, version: 9, verified: None, now_ms: 0, has_turn };
-        let rules = Rules::of(&MetadataImage::default(), &properties, 1, "t");
+        let rules = Rules::of(&MetadataImage::default(), &properties, BrokerId(1), "t");
         match rules.check_quickly(builder.finish().unwrap(), &request, None) {
             Ok(checked) => Some(checked.work_bytes),
             Err(Unchecked::Large(_)) => None,
@@ -475,7 +476,7 @@ mod tests {
     fn no_setting_of_a_topic_lets_a_small_batch_become_a_huge_one() {
         let properties = [("compression.type", "uncompressed"), ("message.max.bytes", "2147483647")];
         let properties = properties.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-        let rules = Rules::of(&MetadataImage::default(), &properties, 1, "t");
+        let rules = Rules::of(&MetadataImage::default(), &properties, BrokerId(1), "t");
         assert_eq!(rules.produce.max_message_bytes, BATCH_BYTES_MAX);
         let stored = |value_bytes: usize| {
             let mut builder =

@@ -9,6 +9,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_ids::BrokerId;
 use ottla_replica::fetch_session::{
     FINAL_EPOCH, INITIAL_EPOCH, PartitionAnswer, PartitionKey, PartitionRequest, Session, SessionCache,
     SessionError, SlotChange, TopicKey,
@@ -453,7 +454,7 @@ fn look_at(
             asked_request.fetch_offset,
         )
     } else {
-        -1
+        BrokerId::NONE
     };
     let fetch = FetchPartition {
         offset: asked_request.fetch_offset,
@@ -490,7 +491,7 @@ fn summary(result: &FetchResult) -> PartitionAnswer {
         high_watermark: result.high_watermark,
         log_start_offset: result.log_start_offset,
         records_bytes: result.slice.as_ref().map_or(0, |slice| slice.length),
-        must_tell: result.diverging.is_some() || result.preferred_read_replica >= 0,
+        must_tell: result.diverging.is_some() || result.preferred_read_replica.is_known(),
     }
 }
 

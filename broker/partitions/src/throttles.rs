@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use ottla_ids::BrokerId;
 use ottla_link::Throttle;
 use ottla_metadata::config::broker_value;
 use ottla_metadata::image::MetadataImage;
@@ -22,13 +23,13 @@ pub enum ThrottledReplicas {
 
 impl ThrottledReplicas {
     /// Reads `partition:broker,…` or `*`, as far as it is about this broker.
-    pub fn parse(text: &str, broker_id: i32) -> Self {
+    pub fn parse(text: &str, broker_id: BrokerId) -> Self {
         if text.trim() == "*" {
             return Self::All;
         }
         let of_this = |item: &str| {
             let (partition, broker) = item.trim().split_once(':')?;
-            (broker.trim().parse::<i32>().ok()? == broker_id).then(|| partition.trim().parse().ok())?
+            (BrokerId(broker.trim().parse().ok()?) == broker_id).then(|| partition.trim().parse().ok())?
         };
         let partitions: BTreeSet<i32> = text.split(',').filter_map(of_this).collect();
         if partitions.is_empty() { Self::None } else { Self::Partitions(partitions) }
@@ -57,7 +58,7 @@ pub struct Throttles {
 
 impl Throttles {
     /// Takes the rates that hold on a broker now.
-    pub fn apply(&self, image: &MetadataImage, properties: &BTreeMap<String, String>, broker_id: i32) {
+    pub fn apply(&self, image: &MetadataImage, properties: &BTreeMap<String, String>, broker_id: BrokerId) {
         let rate = |name: &str| rate(image, properties, broker_id, name);
         self.leader.set_rate(rate("leader.replication.throttled.rate"));
         self.follower.set_rate(rate("follower.replication.throttled.rate"));
@@ -78,10 +79,10 @@ impl Throttles {
 pub(crate) fn rate(
     image: &MetadataImage,
     properties: &BTreeMap<String, String>,
-    broker_id: i32,
+    broker_id: BrokerId,
     name: &str,
 ) -> u64 {
-    let value = broker_value(image, properties, Some(broker_id), name);
+    let value = broker_value(image, properties, Some(broker_id.0), name);
     // The default is the largest number there is, and means no limit.
     let rate: Option<i64> = value.and_then(|text| text.parse().ok()).filter(|rate| *rate < i64::MAX);
     rate.and_then(|rate| u64::try_from(rate).ok()).unwrap_or(Throttle::UNLIMITED)
@@ -93,16 +94,16 @@ mod tests {
 
     #[test]
     fn replicas_are_named_by_partition_and_broker() {
-        assert_eq!(ThrottledReplicas::parse("", 1), ThrottledReplicas::None);
-        assert_eq!(ThrottledReplicas::parse("*", 1), ThrottledReplicas::All);
-        let some = ThrottledReplicas::parse("0:1, 1:2,2:1", 1);
+        assert_eq!(ThrottledReplicas::parse("", BrokerId(1)), ThrottledReplicas::None);
+        assert_eq!(ThrottledReplicas::parse("*", BrokerId(1)), ThrottledReplicas::All);
+        let some = ThrottledReplicas::parse("0:1, 1:2,2:1", BrokerId(1));
         assert_eq!([0, 1, 2, 3].map(|index| some.contains(index)), [true, false, true, false]);
-        assert_eq!(ThrottledReplicas::parse("0:2,x:1,3", 1), ThrottledReplicas::None);
+        assert_eq!(ThrottledReplicas::parse("0:2,x:1,3", BrokerId(1)), ThrottledReplicas::None);
     }
 
     #[test]
     fn a_partition_that_is_named_again_is_kept_once() {
-        let repeated = ThrottledReplicas::parse(&"2:1,0:1,".repeat(1_000), 1);
-        assert_eq!(repeated, ThrottledReplicas::parse("0:1,2:1", 1));
+        let repeated = ThrottledReplicas::parse(&"2:1,0:1,".repeat(1_000), BrokerId(1));
+        assert_eq!(repeated, ThrottledReplicas::parse("0:1,2:1", BrokerId(1)));
     }
 }

@@ -8,6 +8,8 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
+use ottla_ids::LeaderEpoch;
+
 /// Epoch of a request that begins a session.
 pub const INITIAL_EPOCH: i32 = 0;
 /// Epoch of a request outside any session; with a session id it also ends that session.
@@ -69,9 +71,9 @@ pub struct PartitionRequest {
     /// `partition_max_bytes`.
     pub bytes_max: i32,
     /// The leader epoch that the client knows; -1: none.
-    pub current_leader_epoch: i32,
+    pub current_leader_epoch: LeaderEpoch,
     /// Epoch of the last record that the follower has; -1: none.
-    pub last_fetched_epoch: i32,
+    pub last_fetched_epoch: LeaderEpoch,
     /// First offset of a follower's log; -1: a consumer.
     pub log_start_offset: i64,
     /// The high watermark that a follower knows; -1 or `i64::MAX`: not told.
@@ -503,8 +505,8 @@ mod tests {
         PartitionRequest {
             fetch_offset,
             bytes_max: 1 << 20,
-            current_leader_epoch: -1,
-            last_fetched_epoch: -1,
+            current_leader_epoch: LeaderEpoch::UNKNOWN,
+            last_fetched_epoch: LeaderEpoch::UNKNOWN,
             log_start_offset: -1,
             high_watermark: -1,
         }

@@ -4,11 +4,13 @@
 //! keep different records at the same offset. It truncates where its history and the leader's history diverge, and only leader
 //! epochs show that.
 
+use ottla_ids::LeaderEpoch;
+
 /// A leader epoch and the offset at which it ends (exclusive), as an epoch cache or a leader's answer gives it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EpochEnd {
     /// The leader epoch.
-    pub epoch: i32,
+    pub epoch: LeaderEpoch,
     /// First offset that is not of this epoch.
     pub end_offset: i64,
 }
@@ -41,7 +43,7 @@ mod tests {
     use super::*;
 
     fn end(epoch: i32, end_offset: i64) -> EpochEnd {
-        EpochEnd { epoch, end_offset }
+        EpochEnd { epoch: LeaderEpoch(epoch), end_offset }
     }
 
     #[test]

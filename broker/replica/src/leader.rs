@@ -1,5 +1,7 @@
 //! What a leader knows: the progress of each follower, the committed ISR, and the ISR that it has proposed.
 
+use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
+
 use crate::partition::{Assignment, Effect, Effects, IsrAnswer, IsrState, Now};
 
 /// After `INELIGIBLE_REPLICA`, do not propose the same follower again for this long. Otherwise the leader, whose
@@ -10,18 +12,18 @@ const INELIGIBLE_RETRY_MS: u64 = 500;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct IsrMember {
     /// Its id.
-    pub broker: i32,
+    pub broker: BrokerId,
     /// Broker epoch of its last fetch; -1 if unknown, or for the leader itself (the caller fills that in).
-    pub broker_epoch: i64,
+    pub broker_epoch: BrokerEpoch,
 }
 
 /// What the leader knows about a follower.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FollowerView {
     /// Its id.
-    pub broker: i32,
+    pub broker: BrokerId,
     /// Broker epoch of its last fetch; -1 if unknown.
-    pub broker_epoch: i64,
+    pub broker_epoch: BrokerEpoch,
     /// Its next offset; -1 if unknown.
     pub log_end: i64,
     /// First offset of its log; -1 if unknown.
@@ -39,8 +41,8 @@ pub struct FollowerView {
 /// Progress of a follower. It is not stored: a new leader learns it from the next fetches.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Progress {
-    pub(crate) broker: i32,
-    broker_epoch: i64,
+    pub(crate) broker: BrokerId,
+    broker_epoch: BrokerEpoch,
     log_end: i64,
     log_start: i64,
     last_caught_up_ms: u64,
@@ -83,17 +85,17 @@ pub(crate) enum Sent {
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Leader {
-    broker_id: i32,
-    pub(crate) leader_epoch: i32,
-    pub(crate) partition_epoch: i32,
+    broker_id: BrokerId,
+    pub(crate) leader_epoch: LeaderEpoch,
+    pub(crate) partition_epoch: PartitionEpoch,
     pub(crate) epoch_start_offset: i64,
-    pub(crate) isr: Vec<i32>,
+    pub(crate) isr: Vec<BrokerId>,
     pub(crate) pending: Pending,
     pub(crate) followers: Vec<Progress>,
 }
 
 impl Leader {
-    pub(crate) fn new(now_ms: u64, broker_id: i32, assignment: &Assignment) -> Self {
+    pub(crate) fn new(now_ms: u64, broker_id: BrokerId, assignment: &Assignment) -> Self {
         let mut leader = Self {
             broker_id,
             leader_epoch: assignment.leader_epoch,
@@ -107,7 +109,7 @@ impl Leader {
         leader
     }
 
-    fn set_replicas(&mut self, replicas: &[i32], now_ms: u64) {
+    fn set_replicas(&mut self, replicas: &[BrokerId], now_ms: u64) {
         self.followers.retain(|follower| replicas.contains(&follower.broker));
         for &broker in replicas {
             if broker == self.broker_id || self.followers.iter().any(|follower| follower.broker == broker) {
@@ -117,7 +119,7 @@ impl Leader {
             let last_caught_up_ms = if self.isr.contains(&broker) { now_ms.max(1) } else { 0 };
             self.followers.push(Progress {
                 broker,
-                broker_epoch: -1,
+                broker_epoch: BrokerEpoch::UNKNOWN,
                 log_end: -1,
                 log_start: -1,
                 last_caught_up_ms,
@@ -133,9 +135,9 @@ impl Leader {
     /// New metadata arrived in the same leader epoch.
     pub(crate) fn image_changed(
         &mut self,
-        partition_epoch: i32,
-        isr: Vec<i32>,
-        replicas: &[i32],
+        partition_epoch: PartitionEpoch,
+        isr: Vec<BrokerId>,
+        replicas: &[BrokerId],
         now_ms: u64,
         out: &mut Effects,
     ) {
@@ -170,8 +172,8 @@ impl Leader {
     pub(crate) fn fetched(
         &mut self,
         now_ms: u64,
-        broker: i32,
-        broker_epoch: i64,
+        broker: BrokerId,
+        broker_epoch: BrokerEpoch,
         offset: i64,
         log_start: i64,
         leader_end: i64,
@@ -210,15 +212,15 @@ impl Leader {
         }
     }
 
-    pub(crate) fn broker_changed(&mut self, broker: i32, broker_epoch: i64, eligible: bool) {
+    pub(crate) fn broker_changed(&mut self, broker: BrokerId, broker_epoch: BrokerEpoch, eligible: bool) {
         if let Some(follower) = self.followers.iter_mut().find(|follower| follower.broker == broker) {
             // The stored progress must come from the incarnation with this epoch; otherwise it is void (KIP-903).
-            follower.eligible =
-                eligible && (follower.broker_epoch == broker_epoch || follower.broker_epoch == -1);
+            follower.eligible = eligible
+                && (follower.broker_epoch == broker_epoch || follower.broker_epoch == BrokerEpoch::UNKNOWN);
         }
     }
 
-    pub(crate) fn maximal_isr(&self) -> impl Iterator<Item = i32> + '_ {
+    pub(crate) fn maximal_isr(&self) -> impl Iterator<Item = BrokerId> + '_ {
         let joining = match &self.pending {
             Pending::Expand { isr, .. } => isr.as_slice(),
             _ => &[],
@@ -227,7 +229,7 @@ impl Leader {
         self.isr.iter().copied().chain(added)
     }
 
-    fn in_maximal_isr(&self, broker: i32) -> bool {
+    fn in_maximal_isr(&self, broker: BrokerId) -> bool {
         self.isr.contains(&broker)
             || matches!(&self.pending, Pending::Expand { isr, .. } if isr.iter().any(|member| member.broker == broker))
     }
@@ -245,7 +247,7 @@ impl Leader {
         least
     }
 
-    pub(crate) fn try_expand(&mut self, now: Now, broker: i32, high_watermark: i64, out: &mut Effects) {
+    pub(crate) fn try_expand(&mut self, now: Now, broker: BrokerId, high_watermark: i64, out: &mut Effects) {
         if !matches!(self.pending, Pending::None) || !now.has_lease() || self.isr.contains(&broker) {
             return;
         }
@@ -256,7 +258,7 @@ impl Leader {
         let joining = self.followers.iter().map(|follower| follower.broker).filter(|&other| {
             !self.isr.contains(&other) && (other == broker || self.may_join(now.ms, other, high_watermark))
         });
-        let members: Vec<i32> = self.isr.iter().copied().chain(joining).collect();
+        let members: Vec<BrokerId> = self.isr.iter().copied().chain(joining).collect();
         let isr = self.members(&members);
         self.propose(&isr, out);
         self.pending = Pending::Expand { isr, sent: Sent::InFlight };
@@ -264,7 +266,7 @@ impl Leader {
 
     /// A replica may join when it has all committed records and everything that the leader had when its epoch began,
     /// because an earlier leader may have committed that.
-    fn may_join(&self, now_ms: u64, broker: i32, high_watermark: i64) -> bool {
+    fn may_join(&self, now_ms: u64, broker: BrokerId, high_watermark: i64) -> bool {
         let least = high_watermark.max(self.epoch_start_offset);
         self.followers.iter().any(|follower| {
             follower.broker == broker
@@ -285,12 +287,12 @@ impl Leader {
         if !matches!(self.pending, Pending::None) {
             return;
         }
-        let lags = |broker: i32| {
+        let lags = |broker: BrokerId| {
             self.followers.iter().any(|follower| {
                 follower.broker == broker && !follower.is_caught_up(now_ms, leader_end, lag_ms_max)
             })
         };
-        let members: Vec<i32> = self.isr.iter().copied().filter(|broker| !lags(*broker)).collect();
+        let members: Vec<BrokerId> = self.isr.iter().copied().filter(|broker| !lags(*broker)).collect();
         if members.len() == self.isr.len() {
             return;
         }
@@ -311,12 +313,12 @@ impl Leader {
         self.propose(&isr, out);
     }
 
-    fn members(&self, brokers: &[i32]) -> Vec<IsrMember> {
-        let epoch_of = |broker: i32| {
+    fn members(&self, brokers: &[BrokerId]) -> Vec<IsrMember> {
+        let epoch_of = |broker: BrokerId| {
             self.followers
                 .iter()
                 .find(|follower| follower.broker == broker)
-                .map_or(-1, |found| found.broker_epoch)
+                .map_or(BrokerEpoch::UNKNOWN, |found| found.broker_epoch)
         };
         brokers.iter().map(|&broker| IsrMember { broker, broker_epoch: epoch_of(broker) }).collect()
     }
@@ -332,8 +334,8 @@ impl Leader {
     pub(crate) fn answered(
         &mut self,
         now_ms: u64,
-        leader_epoch: i32,
-        partition_epoch: i32,
+        leader_epoch: LeaderEpoch,
+        partition_epoch: PartitionEpoch,
         answer: IsrAnswer,
         out: &mut Effects,
     ) {
@@ -376,7 +378,7 @@ impl Leader {
             let is_repeated = self.followers[..at].iter().any(|other| other.broker == follower.broker);
             assert!(follower.broker != self.broker_id && !is_repeated, "{self:?}");
         }
-        let has = |isr: &[IsrMember], broker: i32| isr.iter().any(|member| member.broker == broker);
+        let has = |isr: &[IsrMember], broker: BrokerId| isr.iter().any(|member| member.broker == broker);
         match &self.pending {
             Pending::None => {}
             Pending::Expand { isr, .. } => {

@@ -4,11 +4,13 @@
 //! directories, and reconnect disks after weeks. So the topic id in a directory decides whose records it contains. If no replica
 //! needs the records, the directory is renamed and not deleted, because only people can tell whether the records matter.
 
+use ottla_ids::LeaderEpoch;
+
 /// How far a log reaches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogEnd {
     /// Leader epoch of the last record; -1: there is none.
-    pub last_epoch: i32,
+    pub last_epoch: LeaderEpoch,
     /// Next offset.
     pub end_offset: i64,
 }
@@ -17,7 +19,7 @@ impl LogEnd {
     /// A later leader epoch is further, whatever the offsets. A log without a record may be new, or its records were deleted: there only
     /// the offsets tell.
     fn is_behind(self, other: Self) -> bool {
-        if self.last_epoch < 0 || other.last_epoch < 0 {
+        if !self.last_epoch.is_known() || !other.last_epoch.is_known() {
             return self.end_offset < other.end_offset;
         }
         (self.last_epoch, self.end_offset) < (other.last_epoch, other.end_offset)
@@ -88,7 +90,11 @@ mod tests {
     use super::*;
 
     fn found(topic: &str, end: Option<(i32, i64)>) -> Found<'_> {
-        Found { topic, end: end.map(|(last_epoch, end_offset)| LogEnd { last_epoch, end_offset }) }
+        Found {
+            topic,
+            end: end
+                .map(|(last_epoch, end_offset)| LogEnd { last_epoch: LeaderEpoch(last_epoch), end_offset }),
+        }
     }
 
     #[test]

@@ -4,6 +4,8 @@
 //! KIP-497 (only the controller changes an ISR; until the image has it, the *maximal* ISR counts), KIP-841 and KIP-903 (which replicas
 //! can join), and KIP-966 (the high watermark does not move while the ISR is smaller than `min.insync.replicas`).
 
+use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
+
 use crate::follower::adopted_high_watermark;
 use crate::leader::{FollowerView, IsrMember, Leader, Pending};
 use crate::predecessors::{Predecessors, Rivals};
@@ -41,15 +43,15 @@ pub struct MachineOptions {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Assignment {
     /// The leader; -1: none.
-    pub leader: i32,
+    pub leader: BrokerId,
     /// Rises with every change of the leader.
-    pub leader_epoch: i32,
+    pub leader_epoch: LeaderEpoch,
     /// Rises with every change of the partition.
-    pub partition_epoch: i32,
+    pub partition_epoch: PartitionEpoch,
     /// All replicas, the preferred leader first.
-    pub replicas: Vec<i32>,
+    pub replicas: Vec<BrokerId>,
     /// The ISR.
-    pub isr: Vec<i32>,
+    pub isr: Vec<BrokerId>,
     /// First offset of the local log.
     pub log_start: i64,
     /// Next offset of the local log.
@@ -64,11 +66,11 @@ pub struct Assignment {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IsrState {
     /// Of the state.
-    pub leader_epoch: i32,
+    pub leader_epoch: LeaderEpoch,
     /// Of the state.
-    pub partition_epoch: i32,
+    pub partition_epoch: PartitionEpoch,
     /// The members.
-    pub isr: Vec<i32>,
+    pub isr: Vec<BrokerId>,
 }
 
 /// How the controller answered a proposal.
@@ -111,9 +113,9 @@ pub enum Input {
     /// A follower asked for records, which says that it holds all before (leader).
     FollowerFetched {
         /// Its id.
-        broker: i32,
+        broker: BrokerId,
         /// Its broker epoch; -1: it did not say.
-        broker_epoch: i64,
+        broker_epoch: BrokerEpoch,
         /// Where it fetches.
         fetch_offset: i64,
         /// The first offset of its log.
@@ -124,32 +126,32 @@ pub enum Input {
     /// The image changed a follower's standing (leader).
     BrokerChanged {
         /// Its id.
-        broker: i32,
+        broker: BrokerId,
         /// Its epoch in the image.
-        broker_epoch: i64,
+        broker_epoch: BrokerEpoch,
         /// Not fenced and not shutting down.
         eligible: bool,
     },
     /// A broker that led before knows this leader epoch, or has no lease any more (leader).
     PredecessorSettled {
         /// Its id.
-        broker: i32,
+        broker: BrokerId,
         /// The epoch that it knows.
-        leader_epoch: i32,
+        leader_epoch: LeaderEpoch,
     },
     /// The controller answered the proposal made at this partition epoch (leader).
     IsrAnswered {
         /// Leader epoch of the proposal.
-        leader_epoch: i32,
+        leader_epoch: LeaderEpoch,
         /// Partition epoch of the proposal.
-        partition_epoch: i32,
+        partition_epoch: PartitionEpoch,
         /// The answer.
         answer: IsrAnswer,
     },
     /// The leader's answer to a fetch was applied (follower).
     LeaderAnswered {
         /// Leader epoch under which it was fetched.
-        leader_epoch: i32,
+        leader_epoch: LeaderEpoch,
         /// The leader's high watermark.
         high_watermark: i64,
         /// The own log's next offset now.
@@ -176,9 +178,9 @@ pub enum Effect {
         /// All members.
         isr: Vec<IsrMember>,
         /// Of the state that it changes.
-        leader_epoch: i32,
+        leader_epoch: LeaderEpoch,
         /// Of the state that it changes (compare-and-set).
-        partition_epoch: i32,
+        partition_epoch: PartitionEpoch,
     },
     /// The committed ISR lost so many members.
     IsrShrunk(usize),
@@ -187,7 +189,7 @@ pub enum Effect {
     /// This replica leads from now on; its epoch starts at the log's end.
     BecameLeader {
         /// The epoch to write into batches and into the epoch cache.
-        leader_epoch: i32,
+        leader_epoch: LeaderEpoch,
         /// First offset of the epoch.
         start_offset: i64,
     },
@@ -199,9 +201,9 @@ pub enum Effect {
     /// Fetch from this leader. Stop any earlier fetch first.
     Follow {
         /// Its id; -1: there is none now.
-        leader: i32,
+        leader: BrokerId,
         /// The epoch to fetch under.
-        leader_epoch: i32,
+        leader_epoch: LeaderEpoch,
     },
     /// This replica is not of the partition any more, or has no log: stop fetching.
     StopFollowing,
@@ -228,17 +230,17 @@ pub enum AckState {
 pub(crate) enum Role {
     Offline,
     Leader(Box<Leader>),
-    Follower { leader: i32, leader_epoch: i32, partition_epoch: i32 },
+    Follower { leader: BrokerId, leader_epoch: LeaderEpoch, partition_epoch: PartitionEpoch },
 }
 
 /// One replica of one partition. See the module.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct PartitionMachine {
-    broker_id: i32,
+    broker_id: BrokerId,
     options: MachineOptions,
     role: Role,
     /// The last epoch in which this replica led until it went offline; -1: none.
-    given_up_epoch: i32,
+    given_up_epoch: LeaderEpoch,
     predecessors: Predecessors,
     high_watermark: i64,
     log_start: i64,
@@ -248,13 +250,13 @@ pub struct PartitionMachine {
 
 impl PartitionMachine {
     /// A replica without a role. `high_watermark` is the checkpointed one.
-    pub fn new(broker_id: i32, options: MachineOptions, high_watermark: i64) -> Self {
+    pub fn new(broker_id: BrokerId, options: MachineOptions, high_watermark: i64) -> Self {
         let high_watermark = high_watermark.max(0);
         Self {
             broker_id,
             options,
             role: Role::Offline,
-            given_up_epoch: -1,
+            given_up_epoch: LeaderEpoch::UNKNOWN,
             predecessors: Predecessors::default(),
             high_watermark,
             log_start: 0,
@@ -459,7 +461,7 @@ impl PartitionMachine {
         }
     }
 
-    fn leader_answered(&mut self, epoch: i32, high_watermark: i64, log_end: i64, out: &mut Effects) {
+    fn leader_answered(&mut self, epoch: LeaderEpoch, high_watermark: i64, log_end: i64, out: &mut Effects) {
         if !matches!(self.role, Role::Follower { leader_epoch, .. } if leader_epoch == epoch) {
             return;
         }
@@ -514,7 +516,7 @@ impl PartitionMachine {
     }
 
     /// Where an append with this last offset, made under this leader epoch, stands.
-    pub fn ack_state(&self, now: Now, leader_epoch: i32, last_offset: i64) -> AckState {
+    pub fn ack_state(&self, now: Now, leader_epoch: LeaderEpoch, last_offset: i64) -> AckState {
         match &self.role {
             Role::Leader(leader) if leader.leader_epoch == leader_epoch => {
                 if self.high_watermark <= last_offset || !now.has_lease() {
@@ -530,7 +532,7 @@ impl PartitionMachine {
     }
 
     /// Brokers that led before and may answer as if they still did; none: not the leader.
-    pub fn predecessors(&self, now: Now) -> Vec<i32> {
+    pub fn predecessors(&self, now: Now) -> Vec<BrokerId> {
         if self.is_leader() { self.predecessors.answering(now.ms).collect() } else { Vec::new() }
     }
 
@@ -550,25 +552,25 @@ impl PartitionMachine {
     }
 
     /// The leader that this replica knows; -1: none.
-    pub fn leader(&self) -> i32 {
+    pub fn leader(&self) -> BrokerId {
         match &self.role {
-            Role::Offline => -1,
+            Role::Offline => BrokerId::NONE,
             Role::Leader(_) => self.broker_id,
             Role::Follower { leader, .. } => *leader,
         }
     }
 
     /// The leader epoch that this replica knows; -1: none.
-    pub fn leader_epoch(&self) -> i32 {
+    pub fn leader_epoch(&self) -> LeaderEpoch {
         match &self.role {
-            Role::Offline => -1,
+            Role::Offline => LeaderEpoch::UNKNOWN,
             Role::Leader(leader) => leader.leader_epoch,
             Role::Follower { leader_epoch, .. } => *leader_epoch,
         }
     }
 
     /// The partition epoch that this replica knows.
-    pub fn partition_epoch(&self) -> Option<i32> {
+    pub fn partition_epoch(&self) -> Option<PartitionEpoch> {
         match &self.role {
             Role::Offline => None,
             Role::Leader(leader) => Some(leader.partition_epoch),
@@ -583,12 +585,12 @@ impl PartitionMachine {
     }
 
     /// The committed ISR; empty: not the leader.
-    pub fn isr(&self) -> &[i32] {
+    pub fn isr(&self) -> &[BrokerId] {
         self.as_leader().map_or(&[], |leader| &leader.isr)
     }
 
     /// Committed ISR and what is asked to join it; empty: not the leader.
-    pub fn maximal_isr(&self) -> Vec<i32> {
+    pub fn maximal_isr(&self) -> Vec<BrokerId> {
         self.as_leader().map_or_else(Vec::new, |leader| leader.maximal_isr().collect())
     }
 
@@ -618,7 +620,7 @@ impl PartitionMachine {
     }
 
     /// Whether this broker is a follower of this leader.
-    pub fn is_replica(&self, broker: i32) -> bool {
+    pub fn is_replica(&self, broker: BrokerId) -> bool {
         self.as_leader()
             .is_some_and(|leader| leader.followers.iter().any(|follower| follower.broker == broker))
     }

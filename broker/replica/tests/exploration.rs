@@ -1,6 +1,7 @@
 //! Tries every short schedule of a few events, to find what random schedules may miss.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
 use ottla_replica::{
     Assignment, Effect, Effects, Input, IsrAnswer, IsrState, MachineOptions, Now, PartitionMachine, Rivals,
 };
@@ -10,7 +11,7 @@ const DEPTH: usize = 6;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Event {
     Append,
-    Fetch(i32),
+    Fetch(BrokerId),
     Late,
     Accept,
     Refuse,
@@ -20,8 +21,8 @@ enum Event {
 
 const EVENTS: [Event; 8] = [
     Event::Append,
-    Event::Fetch(2),
-    Event::Fetch(3),
+    Event::Fetch(BrokerId(2)),
+    Event::Fetch(BrokerId(3)),
     Event::Late,
     Event::Accept,
     Event::Refuse,
@@ -33,19 +34,19 @@ const EVENTS: [Event; 8] = [
 struct World {
     machine: PartitionMachine,
     held: [i64; 4],
-    controller_epoch: i32,
-    controller_isr: Vec<i32>,
-    proposal: Option<(Vec<i32>, i32)>,
+    controller_epoch: PartitionEpoch,
+    controller_isr: Vec<BrokerId>,
+    proposal: Option<(Vec<BrokerId>, PartitionEpoch)>,
     now: u64,
 }
 
 fn run(schedule: &[Event]) {
     let options = MachineOptions { lag_ms_max: 100, min_insync_replicas: 2, synced_only: false };
     let mut world = World {
-        machine: PartitionMachine::new(1, options, 0),
+        machine: PartitionMachine::new(BrokerId(1), options, 0),
         held: [0, 1, 0, 0],
-        controller_epoch: 0,
-        controller_isr: vec![1, 2],
+        controller_epoch: PartitionEpoch(0),
+        controller_isr: vec![BrokerId(1), BrokerId(2)],
         proposal: None,
         now: 1,
     };
@@ -54,7 +55,7 @@ fn run(schedule: &[Event]) {
         world.apply(event);
         let committed = world.machine.high_watermark();
         for &broker in &world.controller_isr {
-            let held = world.held[usize::try_from(broker).unwrap()];
+            let held = world.held[usize::try_from(broker.0).unwrap()];
             assert!(held >= committed, "{schedule:?}: broker {broker} could lead with {held} of {committed}");
         }
     }
@@ -75,10 +76,10 @@ impl World {
 
     fn image(&mut self) {
         self.step(Input::Assigned(Assignment {
-            leader: 1,
-            leader_epoch: 0,
+            leader: BrokerId(1),
+            leader_epoch: LeaderEpoch(0),
             partition_epoch: self.controller_epoch,
-            replicas: vec![1, 2, 3],
+            replicas: vec![BrokerId(1), BrokerId(2), BrokerId(3)],
             isr: self.controller_isr.clone(),
             log_start: 0,
             log_end: self.held[1],
@@ -87,8 +88,8 @@ impl World {
         }));
     }
 
-    fn answer(&mut self, partition_epoch: i32, answer: IsrAnswer) {
-        self.step(Input::IsrAnswered { leader_epoch: 0, partition_epoch, answer });
+    fn answer(&mut self, partition_epoch: PartitionEpoch, answer: IsrAnswer) {
+        self.step(Input::IsrAnswered { leader_epoch: LeaderEpoch(0), partition_epoch, answer });
     }
 
     fn apply(&mut self, event: Event) {
@@ -98,12 +99,12 @@ impl World {
                 self.step(Input::Appended { log_end: self.held[1] });
             }
             Event::Fetch(broker) => {
-                let at = usize::try_from(broker).unwrap();
+                let at = usize::try_from(broker.0).unwrap();
                 // The fetch says what it had; the answer brings the rest.
                 let fetch_offset = self.held[at];
                 self.step(Input::FollowerFetched {
                     broker,
-                    broker_epoch: 1,
+                    broker_epoch: BrokerEpoch(1),
                     fetch_offset,
                     log_start: 0,
                     eligible: true,
@@ -120,9 +121,10 @@ impl World {
                     self.answer(partition_epoch, IsrAnswer::Outdated(None));
                     return;
                 }
-                self.controller_epoch += 1;
+                self.controller_epoch.0 += 1;
                 self.controller_isr.clone_from(&isr);
-                let state = IsrState { leader_epoch: 0, partition_epoch: self.controller_epoch, isr };
+                let state =
+                    IsrState { leader_epoch: LeaderEpoch(0), partition_epoch: self.controller_epoch, isr };
                 let lost = event == Event::Lose;
                 self.answer(
                     partition_epoch,
@@ -136,9 +138,9 @@ impl World {
             }
             Event::Shrunk => {
                 // The controller fences broker 2; the image is on its way and arrives with the next event of this kind.
-                if self.controller_isr.contains(&2) {
-                    self.controller_isr.retain(|broker| *broker != 2);
-                    self.controller_epoch += 1;
+                if self.controller_isr.contains(&BrokerId(2)) {
+                    self.controller_isr.retain(|broker| *broker != BrokerId(2));
+                    self.controller_epoch.0 += 1;
                 } else {
                     self.image();
                 }

@@ -1,28 +1,29 @@
 //! Runs a leader with a small model of its followers and of the controller, in random schedules: I40, I44 to I47.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
 use ottla_replica::{
     AckState, Assignment, Effect, Effects, Input, IsrAnswer, IsrMember, IsrState, MachineOptions, Now,
     PartitionMachine, Rivals,
 };
 use proptest::prelude::*;
 
-const BROKERS: [i32; 3] = [1, 2, 3];
+const BROKERS: [BrokerId; 3] = [BrokerId(1), BrokerId(2), BrokerId(3)];
 
 #[derive(Debug, Clone)]
 enum Event {
     Append(i64),
     /// A follower fetches: it has so many records more than at its last fetch.
     Fetch {
-        broker: i32,
+        broker: BrokerId,
         gains: i64,
     },
     /// A follower is replaced by an empty one with a new epoch.
     Wipe {
-        broker: i32,
+        broker: BrokerId,
     },
     Fence {
-        broker: i32,
+        broker: BrokerId,
         fenced: bool,
     },
     Time(u64),
@@ -37,7 +38,7 @@ enum Event {
 }
 
 fn event() -> impl Strategy<Value = Event> {
-    let broker = prop_oneof![Just(2), Just(3)];
+    let broker = prop_oneof![Just(BrokerId(2)), Just(BrokerId(3))];
     prop_oneof![
         4 => (1..5i64).prop_map(Event::Append),
         8 => (broker.clone(), 0..8i64).prop_map(|(broker, gains)| Event::Fetch { broker, gains }),
@@ -53,16 +54,16 @@ fn event() -> impl Strategy<Value = Event> {
 
 /// The controller's truth.
 struct Controller {
-    partition_epoch: i32,
-    isr: Vec<i32>,
-    epochs: [i64; 4],
+    partition_epoch: PartitionEpoch,
+    isr: Vec<BrokerId>,
+    epochs: [BrokerEpoch; 4],
     fenced: [bool; 4],
 }
 
 struct World {
     machine: PartitionMachine,
     controller: Controller,
-    proposals: Vec<(Vec<IsrMember>, i32)>,
+    proposals: Vec<(Vec<IsrMember>, PartitionEpoch)>,
     /// What each broker really holds.
     log_end: [i64; 4],
     now: u64,
@@ -75,11 +76,11 @@ impl World {
     fn new() -> Self {
         let options = MachineOptions { lag_ms_max: 1_000, min_insync_replicas: 2, synced_only: false };
         let mut world = Self {
-            machine: PartitionMachine::new(1, options, 3),
+            machine: PartitionMachine::new(BrokerId(1), options, 3),
             controller: Controller {
-                partition_epoch: 0,
-                isr: vec![1, 2, 3],
-                epochs: [10; 4],
+                partition_epoch: PartitionEpoch(0),
+                isr: BROKERS.to_vec(),
+                epochs: [BrokerEpoch(10); 4],
                 fenced: [false; 4],
             },
             proposals: Vec::new(),
@@ -105,7 +106,7 @@ impl World {
             let min = self.min_isr.min(BROKERS.len());
             assert!(self.machine.isr().len() >= min, "I45: frozen under min ISR");
             for broker in self.machine.maximal_isr() {
-                let held = self.log_end[usize::try_from(broker).unwrap()];
+                let held = self.log_end[usize::try_from(broker.0).unwrap()];
                 let wiped = self.is_gone(broker);
                 assert!(
                     held >= after || wiped,
@@ -117,7 +118,7 @@ impl World {
             if let Effect::ProposeIsr { isr, partition_epoch, .. } = effect {
                 assert!(self.has_lease, "a deposed leader proposes nothing");
                 for member in &isr {
-                    if member.broker != 1 && !self.machine.isr().contains(&member.broker) {
+                    if member.broker != BrokerId(1) && !self.machine.isr().contains(&member.broker) {
                         self.check_joins(*member);
                     }
                 }
@@ -127,11 +128,11 @@ impl World {
     }
 
     /// The leader cannot know yet that the broker was replaced: it has not fetched since.
-    fn is_gone(&self, broker: i32) -> bool {
-        broker != 1
+    fn is_gone(&self, broker: BrokerId) -> bool {
+        broker != BrokerId(1)
             && self.machine.followers().any(|known| {
                 known.broker == broker
-                    && known.broker_epoch != self.controller.epochs[usize::try_from(broker).unwrap()]
+                    && known.broker_epoch != self.controller.epochs[usize::try_from(broker.0).unwrap()]
             })
     }
 
@@ -151,8 +152,8 @@ impl World {
 
     fn image(&mut self) {
         self.step(Input::Assigned(Assignment {
-            leader: 1,
-            leader_epoch: 7,
+            leader: BrokerId(1),
+            leader_epoch: LeaderEpoch(7),
             partition_epoch: self.controller.partition_epoch,
             replicas: BROKERS.to_vec(),
             isr: self.controller.isr.clone(),
@@ -170,13 +171,14 @@ impl World {
         let (isr, partition_epoch) = self.proposals.remove(0);
         let controller = &mut self.controller;
         let is_eligible = |member: &IsrMember| {
-            let at = usize::try_from(member.broker).unwrap();
-            member.broker == 1
+            let at = usize::try_from(member.broker.0).unwrap();
+            member.broker == BrokerId(1)
                 || !controller.fenced[at]
-                    && (member.broker_epoch == -1 || member.broker_epoch == controller.epochs[at])
+                    && (member.broker_epoch == BrokerEpoch::UNKNOWN
+                        || member.broker_epoch == controller.epochs[at])
         };
         let state = |controller: &Controller| IsrState {
-            leader_epoch: 7,
+            leader_epoch: LeaderEpoch(7),
             partition_epoch: controller.partition_epoch,
             isr: controller.isr.clone(),
         };
@@ -185,12 +187,12 @@ impl World {
         } else if !isr.iter().all(is_eligible) {
             IsrAnswer::Ineligible
         } else {
-            controller.partition_epoch += 1;
+            controller.partition_epoch.0 += 1;
             controller.isr = isr.iter().map(|member| member.broker).collect();
             IsrAnswer::Accepted(state(controller))
         };
         let answer = if arrives { answer } else { IsrAnswer::Unknown };
-        self.step(Input::IsrAnswered { leader_epoch: 7, partition_epoch, answer });
+        self.step(Input::IsrAnswered { leader_epoch: LeaderEpoch(7), partition_epoch, answer });
     }
 
     fn apply(&mut self, event: Event) {
@@ -200,7 +202,7 @@ impl World {
                 self.step(Input::Appended { log_end: self.log_end[1] });
             }
             Event::Fetch { broker, gains } => {
-                let at = usize::try_from(broker).unwrap();
+                let at = usize::try_from(broker.0).unwrap();
                 self.log_end[at] = (self.log_end[at] + gains).min(self.log_end[1]);
                 self.step(Input::FollowerFetched {
                     broker,
@@ -211,8 +213,8 @@ impl World {
                 });
             }
             Event::Wipe { broker } => {
-                let at = usize::try_from(broker).unwrap();
-                self.controller.epochs[at] += 1;
+                let at = usize::try_from(broker.0).unwrap();
+                self.controller.epochs[at].0 += 1;
                 self.log_end[at] = 0;
                 self.fence(broker, true);
             }
@@ -237,12 +239,12 @@ impl World {
     }
 
     /// A fenced broker leaves the ISR with the same record.
-    fn fence(&mut self, broker: i32, fenced: bool) {
-        let at = usize::try_from(broker).unwrap();
+    fn fence(&mut self, broker: BrokerId, fenced: bool) {
+        let at = usize::try_from(broker.0).unwrap();
         self.controller.fenced[at] = fenced;
         if fenced && self.controller.isr.contains(&broker) {
             self.controller.isr.retain(|other| *other != broker);
-            self.controller.partition_epoch += 1;
+            self.controller.partition_epoch.0 += 1;
         }
         let broker_epoch = self.controller.epochs[at];
         self.step(Input::BrokerChanged { broker, broker_epoch, eligible: !fenced });
@@ -253,7 +255,7 @@ impl World {
     fn check_acks(&self) {
         let committed = self.machine.high_watermark();
         for &broker in &self.controller.isr {
-            let at = usize::try_from(broker).unwrap();
+            let at = usize::try_from(broker.0).unwrap();
             assert!(
                 self.log_end[at] >= committed,
                 "broker {broker} may lead with {} of {committed}",
@@ -261,7 +263,7 @@ impl World {
             );
         }
         if !self.has_lease {
-            assert_eq!(self.machine.ack_state(self.clock(), 7, 0), AckState::Pending);
+            assert_eq!(self.machine.ack_state(self.clock(), LeaderEpoch(7), 0), AckState::Pending);
         }
     }
 }
@@ -285,11 +287,11 @@ proptest! {
         }
         world.apply(Event::Lease(true));
         world.apply(Event::MinIsr(2));
-        for broker in [2, 3] {
+        for broker in [2, 3].map(BrokerId) {
             world.apply(Event::Fence { broker, fenced: false });
         }
         for _ in 0..20 {
-            for broker in [2, 3] {
+            for broker in [2, 3].map(BrokerId) {
                 world.apply(Event::Fetch { broker, gains: i64::from(i32::MAX) });
             }
             world.apply(Event::Time(600));

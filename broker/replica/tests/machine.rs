@@ -1,6 +1,7 @@
 //! Every effect of the partition's state machine, one behaviour per test. Times are in milliseconds; the tests look at broker 1.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
 use ottla_replica::{
     AckState, Assignment, Effect, Effects, Input, IsrAnswer, IsrMember, IsrState, MachineOptions, Now,
     PartitionMachine, Rivals,
@@ -13,13 +14,17 @@ fn at(ms: u64) -> Now {
     Now { ms, lease_until_ms: u64::MAX }
 }
 
+fn brokers(ids: &[i32]) -> Vec<BrokerId> {
+    ids.iter().copied().map(BrokerId).collect()
+}
+
 fn assignment(leader: i32, epochs: (i32, i32), isr: &[i32], log_end: i64) -> Assignment {
     Assignment {
-        leader,
-        leader_epoch: epochs.0,
-        partition_epoch: epochs.1,
-        replicas: vec![1, 2, 3],
-        isr: isr.to_vec(),
+        leader: BrokerId(leader),
+        leader_epoch: LeaderEpoch(epochs.0),
+        partition_epoch: PartitionEpoch(epochs.1),
+        replicas: brokers(&[1, 2, 3]),
+        isr: brokers(isr),
         log_start: 0,
         log_end,
         synced_end: 0,
@@ -35,26 +40,41 @@ fn step(machine: &mut PartitionMachine, now: Now, input: Input) -> Effects {
 
 /// Leads in epoch 5, partition epoch 10, with 100 records that all of the ISR is not yet known to have.
 fn leader(isr: &[i32]) -> PartitionMachine {
-    let mut machine = PartitionMachine::new(1, OPTIONS, 90);
+    let mut machine = PartitionMachine::new(BrokerId(1), OPTIONS, 90);
     let effects = step(&mut machine, at(1), Input::Assigned(assignment(1, (5, 10), isr, 100)));
-    assert_eq!(effects[0], Effect::BecameLeader { leader_epoch: 5, start_offset: 100 });
+    assert_eq!(effects[0], Effect::BecameLeader { leader_epoch: LeaderEpoch(5), start_offset: 100 });
     machine
 }
 
 fn fetched(broker: i32, fetch_offset: i64) -> Input {
-    Input::FollowerFetched { broker, broker_epoch: 70, fetch_offset, log_start: 0, eligible: true }
+    Input::FollowerFetched {
+        broker: BrokerId(broker),
+        broker_epoch: BrokerEpoch(70),
+        fetch_offset,
+        log_start: 0,
+        eligible: true,
+    }
 }
 
 fn answered(answer: IsrAnswer) -> Input {
-    Input::IsrAnswered { leader_epoch: 5, partition_epoch: 10, answer }
+    Input::IsrAnswered { leader_epoch: LeaderEpoch(5), partition_epoch: PartitionEpoch(10), answer }
 }
 
 fn state(partition_epoch: i32, isr: &[i32]) -> IsrState {
-    IsrState { leader_epoch: 5, partition_epoch, isr: isr.to_vec() }
+    IsrState {
+        leader_epoch: LeaderEpoch(5),
+        partition_epoch: PartitionEpoch(partition_epoch),
+        isr: brokers(isr),
+    }
 }
 
 fn members(ids: &[(i32, i64)]) -> Vec<IsrMember> {
-    ids.iter().map(|&(broker, broker_epoch)| IsrMember { broker, broker_epoch }).collect()
+    ids.iter()
+        .map(|&(broker, broker_epoch)| IsrMember {
+            broker: BrokerId(broker),
+            broker_epoch: BrokerEpoch(broker_epoch),
+        })
+        .collect()
 }
 
 #[test]
@@ -64,14 +84,15 @@ fn the_watermark_is_the_least_log_end_of_the_isr() {
     assert_eq!(step(&mut machine, at(2), fetched(3, 95)), [Effect::HighWatermarkAdvanced(95)]);
     assert_eq!(step(&mut machine, at(3), Input::Appended { log_end: 110 }), []);
     assert_eq!(step(&mut machine, at(4), fetched(3, 110)), [Effect::HighWatermarkAdvanced(100)]);
-    assert_eq!(machine.ack_state(at(4), 5, 99), AckState::Done);
-    assert_eq!(machine.ack_state(at(4), 5, 100), AckState::Pending);
-    assert_eq!(machine.ack_state(at(4), 4, 99), AckState::NoLongerLeader);
+    assert_eq!(machine.ack_state(at(4), LeaderEpoch(5), 99), AckState::Done);
+    assert_eq!(machine.ack_state(at(4), LeaderEpoch(5), 100), AckState::Pending);
+    assert_eq!(machine.ack_state(at(4), LeaderEpoch(4), 99), AckState::NoLongerLeader);
 }
 
 #[test]
 fn alone_in_the_isr_with_min_one_an_append_is_committed_at_once() {
-    let mut machine = PartitionMachine::new(1, MachineOptions { min_insync_replicas: 1, ..OPTIONS }, 0);
+    let mut machine =
+        PartitionMachine::new(BrokerId(1), MachineOptions { min_insync_replicas: 1, ..OPTIONS }, 0);
     let effects = step(&mut machine, at(1), Input::Assigned(assignment(1, (0, 0), &[1], 5)));
     assert_eq!(effects[1], Effect::HighWatermarkAdvanced(5));
     assert_eq!(step(&mut machine, at(2), Input::Appended { log_end: 6 }), [Effect::HighWatermarkAdvanced(6)]);
@@ -83,7 +104,7 @@ fn under_min_isr_the_watermark_stands_still() {
     assert!(!machine.can_accept_acks_all() && machine.is_under_min_isr());
     assert_eq!(step(&mut machine, at(2), Input::Appended { log_end: 120 }), []);
     assert_eq!(machine.high_watermark(), 90);
-    assert_eq!(machine.ack_state(at(2), 5, 80), AckState::NotEnoughReplicasAfterAppend);
+    assert_eq!(machine.ack_state(at(2), LeaderEpoch(5), 80), AckState::NotEnoughReplicasAfterAppend);
     let lower = MachineOptions { min_insync_replicas: 1, ..OPTIONS };
     assert_eq!(step(&mut machine, at(3), Input::Options(lower)), [Effect::HighWatermarkAdvanced(120)]);
 }
@@ -92,8 +113,8 @@ fn under_min_isr_the_watermark_stands_still() {
 #[test]
 fn nothing_is_committed_while_a_leader_that_was_replaced_may_answer() {
     let replaced = || {
-        let rivals = Rivals { brokers: [2, 3].into(), lease_ms: 1_000 };
-        let mut machine = PartitionMachine::new(1, OPTIONS, 90);
+        let rivals = Rivals { brokers: brokers(&[2, 3]).into(), lease_ms: 1_000 };
+        let mut machine = PartitionMachine::new(BrokerId(1), OPTIONS, 90);
         let before = Assignment { rivals: rivals.clone(), ..assignment(2, (0, 9), &[1, 2, 3], 100) };
         step(&mut machine, at(1), Input::Assigned(before));
         // Broker 2 wants to stop, or is reassigned: it leaves the ISR with its leadership.
@@ -101,22 +122,23 @@ fn nothing_is_committed_while_a_leader_that_was_replaced_may_answer() {
         let effects = step(&mut machine, at(2), Input::Assigned(after));
         assert!(effects.contains(&Effect::AskPredecessors), "{effects:?}");
         assert_eq!(step(&mut machine, at(3), fetched(3, 100)), [], "all of the ISR has it");
-        assert_eq!(machine.predecessors(at(3)), [2]);
+        assert_eq!(machine.predecessors(at(3)), brokers(&[2]));
         machine
     };
     let committed = [Effect::HighWatermarkAdvanced(100)];
     assert_eq!(step(&mut replaced(), at(4), fetched(2, 0)), committed, "it follows");
-    let settled = |leader_epoch| Input::PredecessorSettled { broker: 2, leader_epoch };
-    assert_eq!(step(&mut replaced(), at(4), settled(1)), committed, "it has said that it knows");
-    assert_eq!(step(&mut replaced(), at(4), settled(0)), [], "of an epoch before");
+    let settled = |leader_epoch| Input::PredecessorSettled { broker: BrokerId(2), leader_epoch };
+    assert_eq!(step(&mut replaced(), at(4), settled(LeaderEpoch(1))), committed, "it has said that it knows");
+    assert_eq!(step(&mut replaced(), at(4), settled(LeaderEpoch(0))), [], "of an epoch before");
     assert_eq!(step(&mut replaced(), at(2_001), Input::Tick), [Effect::AskPredecessors]);
     assert_eq!(step(&mut replaced(), at(2_002), Input::Tick), committed, "its lease is over");
 }
 
 #[test]
 fn more_min_insync_replicas_than_replicas_means_all_of_them() {
-    let mut machine = PartitionMachine::new(1, MachineOptions { min_insync_replicas: 7, ..OPTIONS }, 0);
-    let alone = Assignment { replicas: vec![1], ..assignment(1, (0, 0), &[1], 3) };
+    let mut machine =
+        PartitionMachine::new(BrokerId(1), MachineOptions { min_insync_replicas: 7, ..OPTIONS }, 0);
+    let alone = Assignment { replicas: brokers(&[1]), ..assignment(1, (0, 0), &[1], 3) };
     step(&mut machine, at(1), Input::Assigned(alone));
     assert!(machine.can_accept_acks_all());
 }
@@ -127,7 +149,7 @@ fn without_a_lease_nothing_is_acknowledged_and_nothing_moves() {
     let late = Now { ms: 50, lease_until_ms: 50 };
     step(&mut machine, late, fetched(2, 100));
     assert_eq!(step(&mut machine, late, fetched(3, 100)), []);
-    assert_eq!(machine.ack_state(late, 5, 80), AckState::Pending);
+    assert_eq!(machine.ack_state(late, LeaderEpoch(5), 80), AckState::Pending);
     assert_eq!(step(&mut machine, at(51), Input::Tick), [Effect::HighWatermarkAdvanced(100)], "renewed");
 }
 
@@ -153,12 +175,12 @@ fn a_caught_up_follower_is_proposed_and_counts_at_once() {
     assert_eq!(machine.high_watermark(), 100);
     let proposal = Effect::ProposeIsr {
         isr: members(&[(1, -1), (2, 70), (3, 70)]),
-        leader_epoch: 5,
-        partition_epoch: 10,
+        leader_epoch: LeaderEpoch(5),
+        partition_epoch: PartitionEpoch(10),
     };
     assert_eq!(step(&mut machine, at(3), fetched(3, 100)), [proposal]);
-    assert_eq!(machine.maximal_isr(), [1, 2, 3]);
-    assert_eq!(machine.isr(), [1, 2], "committed is what the controller said");
+    assert_eq!(machine.maximal_isr(), brokers(&[1, 2, 3]));
+    assert_eq!(machine.isr(), brokers(&[1, 2]), "committed is what the controller said");
     step(&mut machine, at(4), Input::Appended { log_end: 110 });
     assert_eq!(
         step(&mut machine, at(5), fetched(2, 110)),
@@ -209,16 +231,16 @@ fn who_is_caught_up_and_about_to_join_holds_the_watermark_for_the_lag_time() {
 fn an_ineligible_follower_is_not_proposed_until_the_image_clears_it() {
     let mut machine = leader(&[1, 2]);
     let fenced = Input::FollowerFetched {
-        broker: 3,
-        broker_epoch: 70,
+        broker: BrokerId(3),
+        broker_epoch: BrokerEpoch(70),
         fetch_offset: 100,
         log_start: 0,
         eligible: false,
     };
     assert_eq!(step(&mut machine, at(2), fenced), []);
-    let other = Input::BrokerChanged { broker: 3, broker_epoch: 71, eligible: true };
+    let other = Input::BrokerChanged { broker: BrokerId(3), broker_epoch: BrokerEpoch(71), eligible: true };
     assert_eq!(step(&mut machine, at(3), other), [], "what is known was said by its earlier incarnation");
-    let same = Input::BrokerChanged { broker: 3, broker_epoch: 70, eligible: true };
+    let same = Input::BrokerChanged { broker: BrokerId(3), broker_epoch: BrokerEpoch(70), eligible: true };
     assert!(matches!(step(&mut machine, at(4), same)[..], [Effect::ProposeIsr { .. }]));
 }
 
@@ -227,8 +249,8 @@ fn a_fetch_of_an_earlier_incarnation_is_not_believed() {
     let mut machine = leader(&[1, 2]);
     step(&mut machine, at(2), fetched(2, 95));
     let zombie = Input::FollowerFetched {
-        broker: 2,
-        broker_epoch: 69,
+        broker: BrokerId(2),
+        broker_epoch: BrokerEpoch(69),
         fetch_offset: 100,
         log_start: 0,
         eligible: true,
@@ -243,7 +265,7 @@ fn ineligible_reverts_to_the_committed_isr_and_is_not_retried_at_every_fetch() {
     step(&mut machine, at(2), fetched(3, 100));
     step(&mut machine, at(2), fetched(2, 100));
     step(&mut machine, at(3), answered(IsrAnswer::Ineligible));
-    assert_eq!(machine.maximal_isr(), [1, 2]);
+    assert_eq!(machine.maximal_isr(), brokers(&[1, 2]));
     assert_eq!(step(&mut machine, at(4), fetched(3, 100)), []);
     assert!(matches!(step(&mut machine, at(600), fetched(3, 100))[..], [Effect::ProposeIsr { .. }]));
 }
@@ -255,11 +277,14 @@ fn an_image_that_voids_a_proposal_is_taken_for_a_refusal() {
     step(&mut machine, at(2), fetched(3, 100));
     step(&mut machine, at(2), fetched(2, 100));
     step(&mut machine, at(3), Input::Assigned(assignment(1, (5, 11), &[1, 2], 100)));
-    assert_eq!((machine.maximal_isr(), machine.has_pending_isr()), (vec![1, 2], false));
+    assert_eq!((machine.maximal_isr(), machine.has_pending_isr()), (brokers(&[1, 2]), false));
     assert_eq!(step(&mut machine, at(4), answered(IsrAnswer::Ineligible)), [], "of an epoch that is over");
     assert_eq!(step(&mut machine, at(5), fetched(3, 100)), [], "not at every fetch");
     let effects = step(&mut machine, at(600), fetched(3, 100));
-    assert!(matches!(effects[..], [Effect::ProposeIsr { partition_epoch: 11, .. }]), "{effects:?}");
+    assert!(
+        matches!(effects[..], [Effect::ProposeIsr { partition_epoch: PartitionEpoch(11), .. }]),
+        "{effects:?}"
+    );
 }
 
 #[test]
@@ -270,8 +295,11 @@ fn a_lagging_follower_leaves_only_when_the_controller_says_so() {
     step(&mut machine, at(10), Input::Appended { log_end: 110 });
     step(&mut machine, at(900), fetched(2, 110));
     assert_eq!(step(&mut machine, at(1_010), Input::Tick), [], "in time: it was caught up when the log grew");
-    let proposal =
-        Effect::ProposeIsr { isr: members(&[(1, -1), (2, 70)]), leader_epoch: 5, partition_epoch: 10 };
+    let proposal = Effect::ProposeIsr {
+        isr: members(&[(1, -1), (2, 70)]),
+        leader_epoch: LeaderEpoch(5),
+        partition_epoch: PartitionEpoch(10),
+    };
     assert_eq!(step(&mut machine, at(1_011), Input::Tick), [proposal]);
     assert_eq!(machine.high_watermark(), 100, "it still counts");
     assert_eq!(step(&mut machine, at(1_020), answered(IsrAnswer::Accepted(state(11, &[1, 2])))), []);
@@ -301,12 +329,12 @@ fn a_follower_that_keeps_up_stays_although_each_fetch_is_repeated() {
 #[test]
 fn an_answer_that_overtakes_the_image_commits_nothing() {
     let lower = MachineOptions { min_insync_replicas: 1, ..OPTIONS };
-    let mut machine = PartitionMachine::new(1, lower, 90);
+    let mut machine = PartitionMachine::new(BrokerId(1), lower, 90);
     step(&mut machine, at(1), Input::Assigned(assignment(1, (5, 10), &[1, 2], 100)));
     assert!(matches!(step(&mut machine, at(1_002), Input::Tick)[..], [Effect::ProposeIsr { .. }]));
     for answer in [IsrAnswer::Accepted(state(11, &[1])), IsrAnswer::Outdated(Some(state(11, &[1])))] {
         assert_eq!(step(&mut machine, at(1_003), answered(answer)), []);
-        assert_eq!((machine.isr(), machine.has_pending_isr()), (&[1, 2][..], true));
+        assert_eq!((machine.isr(), machine.has_pending_isr()), (&brokers(&[1, 2])[..], true));
     }
     machine.set_options(OPTIONS);
     let image = Input::Assigned(assignment(1, (5, 11), &[1], 100));
@@ -357,7 +385,7 @@ fn a_proposal_without_an_answer_is_sent_again_and_counts_meanwhile() {
     let first = step(&mut machine, at(2), fetched(3, 100));
     assert_eq!(step(&mut machine, at(3), Input::Tick), []);
     step(&mut machine, at(4), answered(IsrAnswer::Unknown));
-    assert_eq!(machine.maximal_isr(), [1, 2, 3]);
+    assert_eq!(machine.maximal_isr(), brokers(&[1, 2, 3]));
     assert_eq!(step(&mut machine, at(5), Input::Tick), first);
     assert_eq!(step(&mut machine, at(6), Input::Tick), []);
 }
@@ -381,15 +409,18 @@ fn an_answer_to_an_older_proposal_and_an_older_image_change_nothing() {
     step(&mut machine, at(3), Input::Assigned(assignment(1, (5, 13), &[1], 100)));
     assert_eq!(step(&mut machine, at(4), answered(IsrAnswer::Accepted(state(11, &[1, 2, 3])))), []);
     assert_eq!(step(&mut machine, at(5), Input::Assigned(assignment(1, (5, 12), &[1, 2], 100))), []);
-    assert_eq!(machine.isr(), [1]);
+    assert_eq!(machine.isr(), brokers(&[1]));
 }
 
 #[test]
 fn a_new_leader_is_followed_and_waiting_acks_are_refused() {
     let mut machine = leader(&[1, 2]);
     let effects = step(&mut machine, at(2), Input::Assigned(assignment(2, (6, 11), &[2, 1], 100)));
-    assert_eq!(effects, [Effect::LeadershipLost, Effect::Follow { leader: 2, leader_epoch: 6 }]);
-    assert_eq!(machine.ack_state(at(3), 5, 10), AckState::NoLongerLeader);
+    assert_eq!(
+        effects,
+        [Effect::LeadershipLost, Effect::Follow { leader: BrokerId(2), leader_epoch: LeaderEpoch(6) }]
+    );
+    assert_eq!(machine.ack_state(at(3), LeaderEpoch(5), 10), AckState::NoLongerLeader);
     assert_eq!(step(&mut machine, at(4), fetched(2, 100)), []);
     let same_leader = Input::Assigned(assignment(2, (6, 12), &[2], 100));
     assert_eq!(step(&mut machine, at(5), same_leader), [], "the fetch goes on");
@@ -402,23 +433,26 @@ fn the_same_broker_in_a_new_epoch_starts_the_epoch_anew() {
     let effects = step(&mut machine, at(3), Input::Assigned(assignment(1, (6, 11), &[1, 2], 130)));
     assert_eq!(
         effects,
-        [Effect::LeadershipLost, Effect::BecameLeader { leader_epoch: 6, start_offset: 130 }]
+        [Effect::LeadershipLost, Effect::BecameLeader { leader_epoch: LeaderEpoch(6), start_offset: 130 }]
     );
     assert_eq!(machine.leader_epoch_start_offset(), Some(130));
 }
 
 #[test]
 fn a_follower_adopts_the_watermark_within_its_log_and_only_of_its_leaders_epoch() {
-    let mut machine = PartitionMachine::new(1, OPTIONS, 90);
+    let mut machine = PartitionMachine::new(BrokerId(1), OPTIONS, 90);
     step(&mut machine, at(1), Input::Assigned(assignment(2, (5, 10), &[1, 2], 100)));
     let from = |leader_epoch, high_watermark, log_end| Input::LeaderAnswered {
         leader_epoch,
         high_watermark,
         log_end,
     };
-    assert_eq!(step(&mut machine, at(2), from(5, 150, 110)), [Effect::HighWatermarkAdvanced(110)]);
-    assert_eq!(step(&mut machine, at(3), from(4, 150, 120)), []);
-    assert_eq!(step(&mut machine, at(3), from(5, 50, 110)), [], "never back");
+    assert_eq!(
+        step(&mut machine, at(2), from(LeaderEpoch(5), 150, 110)),
+        [Effect::HighWatermarkAdvanced(110)]
+    );
+    assert_eq!(step(&mut machine, at(3), from(LeaderEpoch(4), 150, 120)), []);
+    assert_eq!(step(&mut machine, at(3), from(LeaderEpoch(5), 50, 110)), [], "never back");
     step(&mut machine, at(4), Input::Truncated { log_start: 0, log_end: 105 });
     assert_eq!(machine.high_watermark(), 105, "never above the log");
     step(&mut machine, at(5), Input::Truncated { log_start: 300, log_end: 300 });
@@ -428,10 +462,10 @@ fn a_follower_adopts_the_watermark_within_its_log_and_only_of_its_leaders_epoch(
 #[test]
 fn a_replica_that_is_removed_or_broken_stops() {
     let mut machine = leader(&[1, 2]);
-    let removed = Assignment { replicas: vec![2, 3], ..assignment(2, (6, 11), &[2], 100) };
+    let removed = Assignment { replicas: brokers(&[2, 3]), ..assignment(2, (6, 11), &[2], 100) };
     assert_eq!(step(&mut machine, at(2), Input::Assigned(removed)), [Effect::LeadershipLost]);
     assert_eq!(step(&mut machine, at(3), Input::Offline), []);
-    let mut follower = PartitionMachine::new(1, OPTIONS, 0);
+    let mut follower = PartitionMachine::new(BrokerId(1), OPTIONS, 0);
     step(&mut follower, at(1), Input::Assigned(assignment(2, (5, 10), &[1, 2], 0)));
     assert_eq!(step(&mut follower, at(2), Input::Offline), [Effect::StopFollowing]);
 }
@@ -447,7 +481,7 @@ fn a_leader_that_was_offline_does_not_lead_again_in_the_same_epoch() {
         assert_eq!((step(&mut machine, at(4), same), machine.is_leader()), (vec![], false));
     }
     let effects = step(&mut machine, at(5), Input::Assigned(assignment(1, (6, 12), &[1, 2], 100)));
-    assert_eq!(effects, [Effect::BecameLeader { leader_epoch: 6, start_offset: 100 }]);
+    assert_eq!(effects, [Effect::BecameLeader { leader_epoch: LeaderEpoch(6), start_offset: 100 }]);
 }
 
 #[test]
@@ -456,8 +490,13 @@ fn the_low_watermark_is_the_least_log_start() {
     step(&mut machine, at(2), Input::LogStartMoved { log_start: 40 });
     assert_eq!(machine.low_watermark(), -1, "not known of all");
     for (broker, log_start) in [(2, 40), (3, 20)] {
-        let input =
-            Input::FollowerFetched { broker, broker_epoch: 70, fetch_offset: 100, log_start, eligible: true };
+        let input = Input::FollowerFetched {
+            broker: BrokerId(broker),
+            broker_epoch: BrokerEpoch(70),
+            fetch_offset: 100,
+            log_start,
+            eligible: true,
+        };
         step(&mut machine, at(3), input);
     }
     assert_eq!((machine.low_watermark(), machine.live_low_watermark()), (20, 20));
@@ -468,15 +507,19 @@ fn a_deletion_of_records_does_not_wait_for_a_broker_that_is_down() {
     let mut machine = leader(&[1]);
     step(&mut machine, at(2), Input::LogStartMoved { log_start: 40 });
     let fetched = Input::FollowerFetched {
-        broker: 2,
-        broker_epoch: 70,
+        broker: BrokerId(2),
+        broker_epoch: BrokerEpoch(70),
         fetch_offset: 30,
         log_start: 20,
         eligible: true,
     };
     step(&mut machine, at(3), fetched);
     assert_eq!(machine.live_low_watermark(), 20, "outside the ISR, but up");
-    step(&mut machine, at(4), Input::BrokerChanged { broker: 2, broker_epoch: 70, eligible: false });
+    step(
+        &mut machine,
+        at(4),
+        Input::BrokerChanged { broker: BrokerId(2), broker_epoch: BrokerEpoch(70), eligible: false },
+    );
     assert_eq!((machine.low_watermark(), machine.live_low_watermark()), (-1, 40));
 }
 
@@ -487,8 +530,8 @@ fn all_caught_up_followers_are_proposed_together() {
         &mut machine,
         at(2),
         Input::FollowerFetched {
-            broker: 2,
-            broker_epoch: 70,
+            broker: BrokerId(2),
+            broker_epoch: BrokerEpoch(70),
             fetch_offset: 100,
             log_start: 0,
             eligible: false,
@@ -498,15 +541,15 @@ fn all_caught_up_followers_are_proposed_together() {
         &mut machine,
         at(2),
         Input::FollowerFetched {
-            broker: 3,
-            broker_epoch: 70,
+            broker: BrokerId(3),
+            broker_epoch: BrokerEpoch(70),
             fetch_offset: 100,
             log_start: 0,
             eligible: false,
         },
     );
-    let lift = |broker| Input::BrokerChanged { broker, broker_epoch: 70, eligible: true };
-    step(&mut machine, Now { ms: 3, lease_until_ms: 0 }, lift(2));
-    let effects = step(&mut machine, at(4), lift(3));
+    let lift = |broker| Input::BrokerChanged { broker, broker_epoch: BrokerEpoch(70), eligible: true };
+    step(&mut machine, Now { ms: 3, lease_until_ms: 0 }, lift(BrokerId(2)));
+    let effects = step(&mut machine, at(4), lift(BrokerId(3)));
     assert!(matches!(&effects[..], [Effect::ProposeIsr { isr, .. }] if isr.len() == 3));
 }

@@ -24,6 +24,7 @@ use ottla_coordinator_runtime::share::ShareOptions;
 use ottla_coordinator_runtime::transactions::TransactionOptions;
 use ottla_link::{ControlRuntime, ControllerClient, ImageHandle, NodeStatus};
 use ottla_metadata::config::{assignors, get_bool, get_f64, get_i32, get_i64, get_list, get_string};
+use ottla_metadata::image::BrokerId;
 use ottla_partitions::{CleanerOptions, ReplicaOptions};
 use ottla_security::Memory;
 use ottla_wire::text::Text;
@@ -328,7 +329,7 @@ fn replica(config: &NodeConfig) -> ReplicaOptions {
         delete_delay_ms: ms(properties, "log.segment.delete.delay.ms"),
         fetch_session_slots: size(properties, "max.incremental.fetch.session.cache.slots"),
         cleaner: cleaner(properties),
-        ..ReplicaOptions::new(config.node_id, config.log_dirs.clone())
+        ..ReplicaOptions::new(BrokerId(config.node_id), config.log_dirs.clone())
     }
 }
 

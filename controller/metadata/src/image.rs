@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::Arc;
 
+pub use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
 use ottla_proto::metadata::{LastStop, ResourceType};
 use ottla_wire::id::ShownId;
 use uuid::Uuid;
@@ -21,50 +22,25 @@ use crate::refused::RefusedEntries;
 /// Topics are spread over this many maps.
 pub(crate) const SHARDS: usize = 256;
 
-macro_rules! number {
-    ($(#[$doc:meta] $name:ident($inner:ty);)*) => {$(
-        #[$doc]
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-        pub struct $name(pub $inner);
+/// Position in the metadata log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+pub struct LogIndex(pub i64);
 
-        impl From<$inner> for $name {
-            fn from(value: $inner) -> Self {
-                Self(value)
-            }
-        }
-
-        impl From<$name> for $inner {
-            fn from(value: $name) -> Self {
-                value.0
-            }
-        }
-
-        impl fmt::Display for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                self.0.fmt(f)
-            }
-        }
-    )*};
+impl From<i64> for LogIndex {
+    fn from(value: i64) -> Self {
+        Self(value)
+    }
 }
 
-number! {
-    /// A broker's node id.
-    BrokerId(i32);
-    /// One registration of a broker: the log index of its record.
-    BrokerEpoch(i64);
-    /// Rises with every change of a partition's leader.
-    LeaderEpoch(i32);
-    /// Rises with every change of a partition.
-    PartitionEpoch(i32);
-    /// Position in the metadata log.
-    LogIndex(i64);
+impl From<LogIndex> for i64 {
+    fn from(value: LogIndex) -> Self {
+        value.0
+    }
 }
 
-impl BrokerId {
-    /// The broker that a resource is named after. Only the plain number is its name: `01` and `+1` would be further resources.
-    pub fn named(name: &str) -> Option<Self> {
-        let id: i32 = name.parse().ok()?;
-        (id.to_string() == name).then_some(Self(id))
+impl fmt::Display for LogIndex {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
     }
 }
 

@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_metadata::image::BrokerId;
 use ottla_wire::messages::Request;
 use parking_lot::Mutex;
 
@@ -62,7 +63,8 @@ impl Peers {
         request: &R,
         version: i16,
     ) -> Result<R::Response, AskError> {
-        let (host, port) = context.replicas.broker_endpoint(broker).ok_or(AskError::Unreachable(broker))?;
+        let (host, port) =
+            context.replicas.broker_endpoint(BrokerId(broker)).ok_or(AskError::Unreachable(broker))?;
         let address = format!("{host}:{port}");
         if let Some(mut peer) = self.take(broker, &address)
             && let Ok(answer) = peer.call(request, version).await

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use ottla_metadata::image::{BrokerEpoch, BrokerId, LeaderEpoch};
 use ottla_partitions::{
     FetchAnswer, FetchRequest as Fetch, FetchResult, FetchingReplica, Isolation, PartitionTraffic, Permits,
 };
@@ -161,8 +162,10 @@ fn translate(context: &BrokerContext, call: &Call, request: FetchRequest) -> Fet
         } else {
             Isolation::ReadUncommitted
         },
-        replica: (replica_id >= 0)
-            .then_some(FetchingReplica { broker_id: replica_id, broker_epoch: replica_epoch }),
+        replica: (replica_id >= 0).then_some(FetchingReplica {
+            broker_id: BrokerId(replica_id),
+            broker_epoch: BrokerEpoch(replica_epoch),
+        }),
         allow_follower: version >= RACK_FROM,
         rack: request.rack_id.to_string(),
         listener: call.listener.to_string(),
@@ -187,8 +190,8 @@ fn partitions(uses_topic_ids: bool, topic: Topic) -> impl Iterator<Item = (Parti
             PartitionRequest {
                 fetch_offset: partition.fetch_offset,
                 bytes_max: partition.partition_max_bytes,
-                current_leader_epoch: partition.current_leader_epoch,
-                last_fetched_epoch: partition.last_fetched_epoch,
+                current_leader_epoch: LeaderEpoch(partition.current_leader_epoch),
+                last_fetched_epoch: LeaderEpoch(partition.last_fetched_epoch),
                 log_start_offset: partition.log_start_offset,
                 high_watermark: partition.high_watermark,
             },
@@ -212,9 +215,9 @@ fn respond(context: &BrokerContext, call: &Call, answer: FetchAnswer, is_followe
     for (key, mut result) in answer.partitions {
         // A leader that this listener does not lead to is of no use to the client.
         result.current_leader =
-            result.current_leader.filter(|(leader, _)| context.is_reached(*leader, &call.listener));
+            result.current_leader.filter(|(leader, _)| context.is_reached(leader.0, &call.listener));
         if let Some((leader, _)) = result.current_leader {
-            leaders.push(leader);
+            leaders.push(leader.0);
         }
         if result.error != ErrorCode::None {
             context.metrics.failed_fetches.inc();
@@ -288,15 +291,15 @@ fn partition_data(
                 .map(|(producer_id, first_offset)| AbortedTransaction { producer_id, first_offset })
                 .collect()
         }),
-        preferred_read_replica: result.preferred_read_replica,
+        preferred_read_replica: result.preferred_read_replica.0,
         records: Some(records),
         diverging_epoch: result
             .diverging
-            .map(|(epoch, end_offset)| DivergingEpoch { epoch, end_offset })
+            .map(|(epoch, end_offset)| DivergingEpoch { epoch: epoch.0, end_offset })
             .unwrap_or_default(),
         current_leader: result
             .current_leader
-            .map(|(leader_id, leader_epoch)| CurrentLeader { leader_id, leader_epoch })
+            .map(|(leader, epoch)| CurrentLeader { leader_id: leader.0, leader_epoch: epoch.0 })
             .unwrap_or_default(),
         ..Default::default()
     }

@@ -5,6 +5,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use ottla_link::log_limit::LogLimit;
+use ottla_metadata::image::LeaderEpoch;
 use ottla_partitions::{Isolation, OffsetQuery, OffsetSearch};
 use ottla_security::turns::{Asker, Capacity};
 use ottla_wire::error_code::ErrorCode;
@@ -207,9 +208,9 @@ fn list(asking: &Asking, repeated: Option<&HashSet<i32>>, topic: &Asked, between
                     .and_then(|partition| {
                         let query = query(asked.timestamp, version)?;
                         let search = if *is_debugging {
-                            OffsetSearch::of_replica(query, asked.current_leader_epoch)
+                            OffsetSearch::of_replica(query, LeaderEpoch(asked.current_leader_epoch))
                         } else {
-                            OffsetSearch::new(query, isolation, asked.current_leader_epoch)
+                            OffsetSearch::new(query, isolation, LeaderEpoch(asked.current_leader_epoch))
                         };
                         partition.reader().search_offset(search, &mut *between)
                     })
@@ -220,7 +221,7 @@ fn list(asking: &Asking, repeated: Option<&HashSet<i32>>, topic: &Asked, between
                     partition_index: asked.partition_index,
                     timestamp: found.timestamp,
                     offset: found.offset,
-                    leader_epoch: found.leader_epoch,
+                    leader_epoch: found.leader_epoch.0,
                     ..Default::default()
                 },
                 Err(error) => refused(asked, error),

@@ -91,7 +91,7 @@ fn existing(
     let context = Arc::clone(context);
     let at = call.clone();
     call.waiting(async move {
-        let is_open = |image: &MetadataImage, unreachable: &[i32]| {
+        let is_open = |image: &MetadataImage, unreachable: &[BrokerId]| {
             metadata_leaders::await_election(image, unreachable, asked(image, at.version, &request))
         };
         metadata_leaders::settle(&context, to_dial, is_open).await;
@@ -311,7 +311,7 @@ struct View<'a> {
     image: &'a MetadataImage,
     /// That the answer names, in order.
     nodes: &'a [NodeAddress],
-    unreachable: &'a [i32],
+    unreachable: &'a [BrokerId],
     listener: &'a str,
     version: i16,
 }
@@ -329,7 +329,7 @@ impl View<'_> {
     }
 
     fn partition(&self, partition: &PartitionImage, partition_index: i32) -> Partition {
-        let leader = partition.leader.map(|leader| leader.0).filter(|id| !self.unreachable.contains(id));
+        let leader = partition.leader.filter(|id| !self.unreachable.contains(id)).map(|leader| leader.0);
         // A leader that the answer does not name is none: clients look it up there.
         let named = leader.filter(|leader| self.nodes.binary_search_by_key(leader, |node| node.id).is_ok());
         let code = match (leader, named) {

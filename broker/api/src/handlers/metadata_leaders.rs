@@ -29,7 +29,7 @@ pub(super) fn to_dial<'a>(
     image: &MetadataImage,
     own: BrokerId,
     topics: impl Iterator<Item = &'a TopicImage>,
-) -> Vec<(i32, String)> {
+) -> Vec<(BrokerId, String)> {
     let mut leaders: Vec<BrokerId> = Vec::new();
     for leader in topics.flat_map(|topic| &topic.partitions).filter_map(|partition| partition.leader) {
         if leader != own && !leaders.contains(&leader) {
@@ -42,17 +42,17 @@ pub(super) fn to_dial<'a>(
     let addressed = leaders.into_iter().filter_map(|leader| image.broker(leader));
     addressed
         .filter(|broker| !broker.grpc_endpoint.is_empty())
-        .map(|broker| (broker.id.0, broker.grpc_endpoint.clone()))
+        .map(|broker| (broker.id, broker.grpc_endpoint.clone()))
         .collect()
 }
 
 /// Whether one of these topics has a partition whose leader is in doubt while another broker may lead it.
 pub(super) fn await_election<'a>(
     image: &MetadataImage,
-    unreachable: &[i32],
+    unreachable: &[BrokerId],
     mut topics: impl Iterator<Item = &'a TopicImage>,
 ) -> bool {
-    let is_in_doubt = |broker: BrokerId| unreachable.contains(&broker.0);
+    let is_in_doubt = |broker: BrokerId| unreachable.contains(&broker);
     !unreachable.is_empty()
         && topics.any(|topic| {
             topic.partitions.iter().any(|partition| {
@@ -66,8 +66,8 @@ pub(super) fn await_election<'a>(
 /// `is_open` looks at an image: whether one of the topics asked for waits for an election.
 pub(super) async fn settle(
     context: &BrokerContext,
-    to_dial: Vec<(i32, String)>,
-    is_open: impl Fn(&MetadataImage, &[i32]) -> bool,
+    to_dial: Vec<(BrokerId, String)>,
+    is_open: impl Fn(&MetadataImage, &[BrokerId]) -> bool,
 ) {
     let unreachable = &context.replicas.shared().unreachable;
     let deadline = Instant::now() + ELECTION_MAX;
@@ -96,22 +96,26 @@ mod tests {
     #[test]
     fn an_answer_waits_while_a_leader_in_doubt_may_be_replaced() {
         let led_by_1 = test_images::image(9092, 2, 1, (3, 3), &[1, 2]);
-        let waits =
-            |image: &MetadataImage, unreachable: &[i32]| await_election(image, unreachable, image.topics());
+        let waits = |image: &MetadataImage, unreachable: &[BrokerId]| {
+            await_election(image, unreachable, image.topics())
+        };
         assert!(!waits(&led_by_1, &[]));
-        assert!(waits(&led_by_1, &[1]));
-        assert!(!waits(&led_by_1, &[2]), "who only follows may be away");
-        assert!(!waits(&led_by_1, &[1, 2]), "nobody is left to lead");
+        assert!(waits(&led_by_1, &[BrokerId(1)]));
+        assert!(!waits(&led_by_1, &[BrokerId(2)]), "who only follows may be away");
+        assert!(!waits(&led_by_1, &[BrokerId(1), BrokerId(2)]), "nobody is left to lead");
         let alone = test_images::image(9092, 2, 1, (3, 3), &[1]);
-        assert!(!waits(&alone, &[1]), "nobody else is in sync: there will be no election");
+        assert!(!waits(&alone, &[BrokerId(1)]), "nobody else is in sync: there will be no election");
         let elected = test_images::image(9092, 2, 2, (4, 4), &[2]);
-        assert!(!waits(&elected, &[1]));
+        assert!(!waits(&elected, &[BrokerId(1)]));
     }
 
     #[test]
     fn leaders_are_dialled_once_each_and_never_oneself() {
         let image = test_images::image(9092, 3, 1, (3, 3), &[1, 2]);
-        assert_eq!(to_dial(&image, BrokerId(2), image.topics()), [(1, "127.0.0.1:9092".to_owned())]);
+        assert_eq!(
+            to_dial(&image, BrokerId(2), image.topics()),
+            [(BrokerId(1), "127.0.0.1:9092".to_owned())]
+        );
         assert!(to_dial(&image, BrokerId(1), image.topics()).is_empty());
     }
 }

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use ottla_metadata::image::LeaderEpoch;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::offset_for_leader_epoch_response::{Partition, Topic};
 use ottla_wire::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
@@ -37,13 +38,14 @@ pub(super) fn handle(
                         .map_err(|code| *code)
                         .and_then(|topic| topic.partition(asked.partition));
                     match found.and_then(|partition| {
-                        partition
-                            .reader()
-                            .end_offset_for_leader_epoch(asked.leader_epoch, asked.current_leader_epoch)
+                        partition.reader().end_offset_for_leader_epoch(
+                            LeaderEpoch(asked.leader_epoch),
+                            LeaderEpoch(asked.current_leader_epoch),
+                        )
                     }) {
                         Ok(found) => Partition {
                             partition: asked.partition,
-                            leader_epoch: found.map_or(-1, |found| found.epoch),
+                            leader_epoch: found.map_or(-1, |found| found.epoch.0),
                             end_offset: found.map_or(-1, |found| found.end_offset),
                             ..Default::default()
                         },

@@ -9,6 +9,7 @@ use ottla_coordinator::group::{
 };
 use ottla_link::Clock;
 use ottla_link::control_runtime::aside;
+use ottla_metadata::image::LeaderEpoch;
 use ottla_partitions::Partition;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
@@ -113,7 +114,7 @@ impl Coordinator for GroupCoordinator {
 impl Shard<GroupCoordinator> {
     pub(super) fn new(
         partition: Arc<Partition>,
-        leader_epoch: i32,
+        leader_epoch: LeaderEpoch,
         options: &GroupOptions,
         view: &ClusterView,
         memory: &Arc<ClientMemory>,

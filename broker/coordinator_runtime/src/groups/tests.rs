@@ -6,7 +6,7 @@ use ottla_coordinator::group::{
     CoordinatorRecord, DeleteGroup, OffsetCommit, OffsetToCommit, TopicResult, Transaction,
 };
 use ottla_link::{Clock, Grant};
-use ottla_metadata::image::LogIndex;
+use ottla_metadata::image::{LeaderEpoch, LogIndex};
 use ottla_partitions::{EndMarker, TransactionCheck};
 use ottla_proto::metadata::metadata_record::Record;
 use ottla_proto::metadata::{ConfigRecord, MetadataRecord, ResourceType};
@@ -41,8 +41,14 @@ impl Node {
         let (replicas, grant) = led(dir.path());
         let options = GroupOptions { commit_timeout_ms: 50, ..GroupOptions::default() };
         let partition = replicas.by_name(TOPIC, 0).unwrap();
-        let shard =
-            Shard::new(partition, 5, &options, &view(), &ClientMemory::new("members", usize::MAX), memory);
+        let shard = Shard::new(
+            partition,
+            LeaderEpoch(5),
+            &options,
+            &view(),
+            &ClientMemory::new("members", usize::MAX),
+            memory,
+        );
         tokio::spawn(Arc::clone(&shard).run(CancellationToken::new()));
         let node = Self { replicas, shard, grant, _dir: dir };
         node.eventually(|machine| machine.fetch_offsets(&"g".into(), None, false).is_ok()).await;
@@ -56,7 +62,7 @@ impl Node {
         let partition = self.replicas.by_name(TOPIC, 0).unwrap();
         let shard = Shard::new(
             partition,
-            leader_epoch,
+            LeaderEpoch(leader_epoch),
             &GroupOptions::default(),
             &view(),
             &ClientMemory::new("members", usize::MAX),
@@ -160,8 +166,14 @@ async fn offsets_of_a_topic_that_is_gone_are_forgotten_even_if_nobody_heard_of_i
     node.shard.resign();
     let partition = node.replicas.by_name(TOPIC, 0).unwrap();
     let options = GroupOptions::default();
-    let next =
-        Shard::new(partition, 5, &options, &nothing, &ClientMemory::new("members", usize::MAX), &unlimited());
+    let next = Shard::new(
+        partition,
+        LeaderEpoch(5),
+        &options,
+        &nothing,
+        &ClientMemory::new("members", usize::MAX),
+        &unlimited(),
+    );
     tokio::spawn(Arc::clone(&next).run(CancellationToken::new()));
     let node = Node { shard: next, ..node };
     node.eventually(|machine| machine.list(&ottla_coordinator::group::GroupFilter::default()).is_ok()).await;
@@ -278,7 +290,7 @@ async fn a_log_with_a_record_that_cannot_be_understood_is_not_loaded() {
     let key = first.records().unwrap().next().unwrap().unwrap().key.unwrap();
     let newer = CoordinatorRecord { key, value: Some(bytes::Bytes::from_static(&[0x7f, 0xff, 1])) };
     let batch = crate::log::encode(&[newer], None).unwrap();
-    partition.as_leader().append_as_coordinator(batch, -1, 5, Clock::wall_ms()).unwrap();
+    partition.as_leader().append_as_coordinator(batch, -1, LeaderEpoch(5), Clock::wall_ms()).unwrap();
     let node = node.lead_again(&image(1, 1, 1, (6, 2), &[1]), 6);
     for _ in 0..40 {
         tokio::time::sleep(Duration::from_millis(5)).await;

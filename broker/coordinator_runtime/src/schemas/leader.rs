@@ -9,6 +9,7 @@ use bytes::Bytes;
 use ottla_coordinator::group::CoordinatorRecord;
 use ottla_link::Clock;
 use ottla_link::control_runtime::aside;
+use ottla_metadata::image::LeaderEpoch;
 use ottla_metadata::internal_topics::SCHEMAS;
 use ottla_partitions::{AckState, Isolation, OffsetQuery, Partition, Waiter};
 use ottla_registry::{Decision, LogRecord, Reason, Refusal, Registry};
@@ -91,14 +92,18 @@ impl SchemaService {
 
 fn read(partition: &Partition, request: &ReadSchemas) -> Result<SchemaRecords, ErrorCode> {
     // This fails as long as another leader may have committed more.
-    let high_watermark =
-        partition.reader().list_offset(OffsetQuery::Latest, Some(Isolation::ReadUncommitted), -1)?.offset;
+    let high_watermark = partition
+        .reader()
+        .list_offset(OffsetQuery::Latest, Some(Isolation::ReadUncommitted), LeaderEpoch::UNKNOWN)?
+        .offset;
     // After an unclean election, the log can lack records that a copy has.
     let is_shared = request.last_epoch < 0
         || partition
             .reader()
-            .end_offset_for_leader_epoch(request.last_epoch, -1)?
-            .is_some_and(|end| end.epoch == request.last_epoch && end.end_offset >= request.offset);
+            .end_offset_for_leader_epoch(LeaderEpoch(request.last_epoch), LeaderEpoch::UNKNOWN)?
+            .is_some_and(|end| {
+                end.epoch == LeaderEpoch(request.last_epoch) && end.end_offset >= request.offset
+            });
     if !is_shared || request.offset > high_watermark {
         return Err(ErrorCode::OffsetOutOfRange);
     }

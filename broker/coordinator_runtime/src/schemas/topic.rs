@@ -32,7 +32,7 @@ pub(super) fn leader_lost() -> Refusal {
 
 impl SchemaService {
     pub(super) fn broker_id(&self) -> i32 {
-        self.foundation.replicas.shared().options.broker_id
+        self.foundation.replicas.shared().options.broker_id.0
     }
 
     /// `None`: the topic does not exist, as far as this broker knows.

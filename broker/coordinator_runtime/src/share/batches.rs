@@ -1,6 +1,7 @@
 //! Reads batches from a partition's log, and finds out which of them have records for a share group.
 
 use ottla_coordinator::share_partition::FetchedBatch;
+use ottla_metadata::image::{BrokerId, LeaderEpoch};
 use ottla_partitions::FetchPartition;
 use ottla_partitions::{FetchResult, Isolation, Partition, ReadSlice};
 use ottla_wire::records::{Batch, BatchHeader, Batches, ControlRecord, EndTransaction, HEADER_BYTES};
@@ -12,14 +13,14 @@ pub(super) fn read(replica: &Partition, offset: i64, isolation: Isolation, bytes
     replica.reader().fetch(&FetchPartition {
         offset,
         bytes_max: bytes_max.min(READ_BYTES_MAX),
-        current_leader_epoch: -1,
-        last_fetched_epoch: -1,
+        current_leader_epoch: LeaderEpoch::UNKNOWN,
+        last_fetched_epoch: LeaderEpoch::UNKNOWN,
         log_start_offset: -1,
         isolation,
         replica: None,
         is_eligible: false,
         allow_follower: false,
-        preferred_read_replica: -1,
+        preferred_read_replica: BrokerId::NONE,
         at_least_one_batch: true,
     })
 }

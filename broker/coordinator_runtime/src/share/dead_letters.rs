@@ -219,7 +219,7 @@ impl DeadLetterWriter {
         live: &LivePartition,
         letters: &[DeadLetters],
     ) -> Result<Option<Target>, Failure> {
-        let broker_id = Some(self.replicas.shared().options.broker_id);
+        let broker_id = Some(self.replicas.shared().options.broker_id.0);
         let of_brokers = |name: &str| broker_value(image, &self.properties, broker_id, name);
         let name = dead_letter_topic(image, &live.key.group_id);
         let of_topic = |setting: &str| topic_value(image, &self.properties, None, name, setting);

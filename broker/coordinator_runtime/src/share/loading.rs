@@ -7,6 +7,7 @@ use ottla_coordinator::share_partition::SharePartition;
 use ottla_coordinator::share_state::{Command, NO_START_OFFSET, ReadState};
 use ottla_link::Clock;
 use ottla_link::log_limit::LogLimit;
+use ottla_metadata::image::LeaderEpoch;
 use ottla_partitions::{Isolation, OffsetQuery, OffsetSearch, Partition};
 use ottla_security::turns::Asker;
 use ottla_wire::error_code::ErrorCode;
@@ -91,14 +92,18 @@ impl Loader {
         settings: GroupSettings,
     ) -> Result<i64, ErrorCode> {
         let isolation = Some(Isolation::ReadUncommitted);
-        let latest =
-            || replica.reader().list_offset(OffsetQuery::Latest, isolation, -1).map(|found| found.offset);
+        let latest = || {
+            replica
+                .reader()
+                .list_offset(OffsetQuery::Latest, isolation, LeaderEpoch::UNKNOWN)
+                .map(|found| found.offset)
+        };
         let since_ms = match settings.reset {
             OffsetReset::Latest => return latest(),
             OffsetReset::Earliest => return Ok(replica.view().log_start_offset.max(0)),
             OffsetReset::By(duration_ms) => Clock::wall_ms().saturating_sub(duration_ms).max(0),
         };
-        let mut search = OffsetSearch::new(OffsetQuery::AtOrAfter(since_ms), isolation, -1);
+        let mut search = OffsetSearch::new(OffsetQuery::AtOrAfter(since_ms), isolation, LeaderEpoch::UNKNOWN);
         loop {
             // Only for one step, because a search can go over gigabytes.
             let _turn = self.search_turn.lock().await;

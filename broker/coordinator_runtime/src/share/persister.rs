@@ -7,6 +7,7 @@ use std::time::Duration;
 use ottla_coordinator::share_state::{Command, ReadState, ShareKey, StateBatch};
 use ottla_link::log_limit::LogLimit;
 use ottla_link::{ControllerClient, Decided};
+use ottla_metadata::image::BrokerId;
 use ottla_metadata::internal_topics::SHARE_GROUP_STATE;
 use ottla_partitions::ReplicaManager;
 use ottla_proto::controller as proto;
@@ -154,7 +155,7 @@ impl Persister {
             .and_then(|topic| topic.partitions.get(usize::try_from(index).ok()?)?.leader)
             .ok_or(ErrorCode::CoordinatorNotAvailable)?
             .0;
-        if leader == replicas.shared().options.broker_id {
+        if BrokerId(leader) == replicas.shared().options.broker_id {
             return match question.command {
                 Some(command) => {
                     Ok(self.here.submit(question.key, command, question.owner).await?.unwrap_or_default())

@@ -222,7 +222,7 @@ impl<'a> Fetching<'a> {
         match replica {
             Some(replica) => {
                 let leader_epoch = replica.view().leader_epoch;
-                Ok((replica, leader_epoch))
+                Ok((replica, leader_epoch.0))
             }
             None => {
                 let leader = known.leader.map_or(-1, |leader| leader.0);
@@ -341,7 +341,7 @@ impl<'a> Fetching<'a> {
             result = read(&live.replica, offset, isolation, bytes_max);
         }
         if result.error != ErrorCode::None {
-            let current_leader = result.current_leader;
+            let current_leader = result.current_leader.map(|(leader, epoch)| (leader.0, epoch.0));
             return Some(SharePartitionAnswer {
                 current_leader,
                 ..SharePartitionAnswer::refused(partition, result.error)

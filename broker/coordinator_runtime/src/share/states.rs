@@ -10,7 +10,7 @@ use std::time::Duration;
 use ottla_coordinator::group::{Append, CoordinatorRecord, Now, RequestToken, Ticket};
 use ottla_coordinator::share_state::{Command, ReadState, ShareKey, ShareStates};
 use ottla_link::log_limit::LogLimit;
-use ottla_metadata::image::MetadataImage;
+use ottla_metadata::image::{LeaderEpoch, MetadataImage};
 use ottla_partitions::{Partition, ReplicaManager, Waiter};
 use ottla_security::asker::Asker;
 use ottla_wire::error_code::ErrorCode;
@@ -257,7 +257,7 @@ impl Shard<StateCoordinator> {
     pub(super) fn new(
         replicas: &Arc<ReplicaManager>,
         partition: Arc<Partition>,
-        leader_epoch: i32,
+        leader_epoch: LeaderEpoch,
         options: &ShareOptions,
         memory: &Arc<ClientMemory>,
     ) -> Arc<Self> {

@@ -6,6 +6,7 @@ use ottla_coordinator::share_partition::session::{SessionFetch, SessionKey};
 use ottla_coordinator::share_partition::{AcquireMode, Wanted};
 use ottla_coordinator::share_state::StateBatch;
 use ottla_link::Grant;
+use ottla_metadata::image::LeaderEpoch;
 use ottla_partitions::Partition;
 use ottla_security::turns::Asker;
 use ottla_test_images::{TOPIC, image};
@@ -52,7 +53,13 @@ impl Node {
         memory: &Arc<ClientMemory>,
     ) -> Arc<Shard<StateCoordinator>> {
         let options = ShareOptions { write_timeout_ms: 50, prune_interval_ms: 10, ..ShareOptions::default() };
-        let shard = Shard::new(replicas, replicas.by_name(TOPIC, 0).unwrap(), leader_epoch, &options, memory);
+        let shard = Shard::new(
+            replicas,
+            replicas.by_name(TOPIC, 0).unwrap(),
+            LeaderEpoch(leader_epoch),
+            &options,
+            memory,
+        );
         tokio::spawn(Arc::clone(&shard).run(CancellationToken::new()));
         shard
     }

@@ -13,6 +13,7 @@ use ottla_coordinator::transaction::{
     Command, Effects, MarkerOutcome, MarkerToken, Reply, TransactionConfig, TransactionCoordinator,
 };
 use ottla_link::Clock;
+use ottla_metadata::image::LeaderEpoch;
 use ottla_partitions::Partition;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
@@ -119,7 +120,7 @@ impl Coordinator for TransactionCoordinator {
 impl Shard<TransactionCoordinator> {
     pub(super) fn new(
         partition: Arc<Partition>,
-        leader_epoch: i32,
+        leader_epoch: LeaderEpoch,
         config: TransactionConfig,
         options: &TransactionOptions,
         markers: &Arc<MarkerSender>,

@@ -17,7 +17,7 @@ use ottla_coordinator::group::TopicPartition;
 use ottla_coordinator::transaction::{MarkerOutcome, MarkerToken, SendMarkers, TransactionCoordinator};
 use ottla_link::Clock;
 use ottla_link::control_runtime::aside_if_many;
-use ottla_metadata::image::MetadataImage;
+use ottla_metadata::image::{BrokerId, MetadataImage};
 use ottla_metadata::internal_topics::CONSUMER_OFFSETS;
 use ottla_partitions::{AckState, AppendedRecords, EndMarker, Partition, ReplicaManager, Waiter};
 use ottla_wire::error_code::ErrorCode;
@@ -242,7 +242,7 @@ impl Delivery {
 
     /// One turn. Returns how long the owner has to be quiet.
     async fn write(self: Arc<Self>, broker: i32, jobs: Vec<Job>, markers: usize) -> Duration {
-        if broker == self.replicas.shared().options.broker_id {
+        if BrokerId(broker) == self.replicas.shared().options.broker_id {
             self.write_here(jobs, markers).await
         } else {
             self.write_elsewhere(broker, &jobs).await

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ottla_coordinator::group::{CoordinatorRecord, Now, TopicPartition};
 use ottla_coordinator::transaction::{AddPartitions, EndTxn, InitProducerId};
 use ottla_link::Clock;
-use ottla_metadata::image::LogIndex;
+use ottla_metadata::image::{LeaderEpoch, LogIndex};
 use ottla_partitions::TransactionCheck;
 use ottla_proto::metadata::MetadataRecord;
 use ottla_proto::metadata::metadata_record::Record;
@@ -74,7 +74,7 @@ impl Node {
         let options = TransactionOptions::default();
         let shard = Shard::<TransactionCoordinator>::new(
             log,
-            5,
+            LeaderEpoch(5),
             options.machine.clone(),
             &options,
             &markers,
@@ -138,7 +138,7 @@ impl Node {
         assert!(partition.transactions().confirm(producer_id, 0, guard));
         let record = CoordinatorRecord { key: "key".into(), value: None };
         let batch = encode(&[record], Some((producer_id, 0))).unwrap();
-        partition.as_leader().append_as_coordinator(batch, -1, 5, now_ms).unwrap();
+        partition.as_leader().append_as_coordinator(batch, -1, LeaderEpoch(5), now_ms).unwrap();
     }
 }
 

@@ -9,6 +9,7 @@ use ottla_coordinator::group::TopicPartition;
 use ottla_coordinator::transaction::{AddPartitions, TransactionVersion};
 use ottla_link::Clock;
 use ottla_link::simulation::{Rule, is_off};
+use ottla_metadata::image::BrokerId;
 use ottla_metadata::internal_topics::TRANSACTION_STATE;
 use ottla_partitions::{Partition, TransactionCheck};
 use ottla_wire::error_code::ErrorCode;
@@ -87,7 +88,7 @@ impl TransactionService {
             .and_then(|topic| topic.partitions.get(usize::try_from(index).ok()?)?.leader)
             .ok_or(ErrorCode::CoordinatorNotAvailable)?
             .0;
-        if leader == replicas.shared().options.broker_id {
+        if BrokerId(leader) == replicas.shared().options.broker_id {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
         let asked =

@@ -160,6 +160,7 @@ impl Transactions {
 #[cfg(test)]
 mod tests {
     use bytes::BytesMut;
+    use ottla_ids::LeaderEpoch;
     use ottla_wire::records::{BatchBuilder, BatchOptions};
 
     use super::*;
@@ -172,7 +173,7 @@ mod tests {
         let mut log = Log::create(&path, uuid::Uuid::from_u128(7), LogConfig::default(), 0).unwrap();
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.add(5, Some(b"k"), Some(b"v"), &[]).unwrap();
-        log.append_as_leader(&mut BytesMut::from(&builder.finish().unwrap()[..]), 0, 5).unwrap();
+        log.append_as_leader(&mut BytesMut::from(&builder.finish().unwrap()[..]), LeaderEpoch(0), 5).unwrap();
         log.roll().unwrap();
         log.update_high_watermark(1);
         // In each of three rounds, ten transactions begin, and then end in the opposite order.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use bytes::BytesMut;
+use ottla_ids::LeaderEpoch;
 use ottla_wire::records::{BatchBuilder, BatchOptions, Batches};
 use uuid::Uuid;
 
@@ -172,7 +173,7 @@ impl Run {
         self.attempt.end += i64::try_from(count).unwrap();
         self.attempt.batches.push((first, records));
         let now_ms = self.now_ms;
-        self.log()?.append_as_leader(&mut bytes, epoch, now_ms).map(drop)
+        self.log()?.append_as_leader(&mut bytes, LeaderEpoch(epoch), now_ms).map(drop)
     }
 
     fn truncate(&mut self, by: i64) -> Result<(), LogError> {
@@ -376,7 +377,7 @@ pub(super) fn check(
         });
         assert_eq!(leftover, None, "{context}");
         if round == 1 {
-            log.append_as_leader(&mut a_batch(), 1_000, 9)
+            log.append_as_leader(&mut a_batch(), LeaderEpoch(1_000), 9)
                 .unwrap_or_else(|error| panic!("{context}: {error}"));
         }
     }

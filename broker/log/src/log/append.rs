@@ -1,6 +1,7 @@
 //! Appends batches, and begins new segments.
 
 use bytes::{Bytes, BytesMut};
+use ottla_ids::LeaderEpoch;
 use ottla_wire::records::{BatchHeader, BatchSlices};
 
 use super::Log;
@@ -24,7 +25,7 @@ impl Log {
     pub fn append_as_leader(
         &mut self,
         records: &mut BytesMut,
-        leader_epoch: i32,
+        leader_epoch: LeaderEpoch,
         _now_ms: i64,
     ) -> Result<AppendInfo, LogError> {
         let batches = match Batches::assign(records, self.end_offset(), leader_epoch, &self.producers)? {
@@ -41,14 +42,18 @@ impl Log {
 
     /// Appends batches that a leader has ordered. They must continue this log in offsets and leader epochs. Batches
     /// of a later epoch did not come from this leader, so they and everything after them are left out.
-    pub fn append_as_follower(&mut self, records: &Bytes, leader_epoch: i32) -> Result<AppendInfo, LogError> {
+    pub fn append_as_follower(
+        &mut self,
+        records: &Bytes,
+        leader_epoch: LeaderEpoch,
+    ) -> Result<AppendInfo, LogError> {
         self.begin_with(records)?;
         let end_offset = self.end_offset();
-        let epoch = self.epochs.epoch_for_offset(end_offset - 1).unwrap_or(-1);
+        let epoch = self.epochs.epoch_for_offset(end_offset - 1).unwrap_or(LeaderEpoch::UNKNOWN);
         let batches = Batches::verify(records, end_offset, epoch, leader_epoch)?;
         if batches
             .first_and_last()
-            .is_some_and(|(_, last)| self.epochs.latest() > Some(last.partition_leader_epoch))
+            .is_some_and(|(_, last)| self.epochs.latest() > Some(LeaderEpoch(last.partition_leader_epoch)))
         {
             // An epoch that this log began as leader without writing anything.
             self.epochs.truncate_from_end(end_offset)?;

@@ -61,6 +61,7 @@ impl Log {
 #[cfg(test)]
 mod tests {
     use bytes::BytesMut;
+    use ottla_ids::LeaderEpoch;
     use ottla_wire::records::{BatchBuilder, BatchOptions};
     use uuid::Uuid;
 
@@ -71,7 +72,12 @@ mod tests {
     fn append(log: &mut Log, leader_epoch: i32) {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.add(5, None, Some(b"value"), &[]).unwrap();
-        log.append_as_leader(&mut BytesMut::from(&builder.finish().unwrap()[..]), leader_epoch, 5).unwrap();
+        log.append_as_leader(
+            &mut BytesMut::from(&builder.finish().unwrap()[..]),
+            LeaderEpoch(leader_epoch),
+            5,
+        )
+        .unwrap();
     }
 
     fn flushed_log(directory: &tempfile::TempDir) -> Log {

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 
+use ottla_ids::BrokerEpoch;
 use ottla_log::{Log, LogError, directory};
 use parking_lot::Mutex;
 
@@ -151,7 +152,7 @@ impl Checkpoints {
 impl Directories {
     /// Closes all logs, so many at a time in each directory, and writes the last checkpoints, and after them the marker that
     /// vouches for them: a directory of which one log could not be closed gets none.
-    pub fn close(&self, open: Vec<(PartitionId, Loaded)>, broker_epoch: i64, threads: usize) {
+    pub fn close(&self, open: Vec<(PartitionId, Loaded)>, broker_epoch: BrokerEpoch, threads: usize) {
         let mut by_dir: HashMap<PathBuf, Vec<(PartitionId, Loaded)>> = HashMap::new();
         for (id, loaded) in open {
             by_dir.entry(loaded.log_dir.path().to_owned()).or_default().push((id, loaded));
@@ -173,7 +174,12 @@ struct Closed {
     failures: usize,
 }
 
-fn close_directory(log_dir: &LogDir, logs: Vec<(PartitionId, Loaded)>, broker_epoch: i64, threads: usize) {
+fn close_directory(
+    log_dir: &LogDir,
+    logs: Vec<(PartitionId, Loaded)>,
+    broker_epoch: BrokerEpoch,
+    threads: usize,
+) {
     let queue = Mutex::new(logs);
     let closed = Mutex::new(Closed::default());
     let work = || {

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use ottla_ids::BrokerId;
 use ottla_link::Clock;
 use ottla_link::simulation::{Rule, is_off};
 use ottla_log::directory::{self, Kind};
@@ -203,7 +204,7 @@ pub(super) fn load_all(
     let count = directories.iter().map(|(_, candidates)| candidates.len()).sum();
     recovery.logs.store(count, Ordering::Relaxed);
     // Settings of topics are not known before the image is; they come with it.
-    let config = Rules::of(&MetadataImage::default(), properties, -1, "").log_config();
+    let config = Rules::of(&MetadataImage::default(), properties, BrokerId::NONE, "").log_config();
     let work = |queue: &Mutex<Vec<Candidate>>, log_dir: &Arc<LogDir>| {
         let mut found: Vec<(PartitionId, Loaded)> = Vec::new();
         let mut producers = 0;

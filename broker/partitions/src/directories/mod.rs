@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch};
 use ottla_link::Clock;
 use ottla_link::simulation::{Rule, is_off};
 use ottla_log::directory::{self, DirectoryLock, Owner};
@@ -85,7 +86,7 @@ impl Loaded {
     /// As the rules of [`on_disk`] see it.
     pub(super) fn found(&self) -> Found<'_> {
         let end_of = |log: &Log| LogEnd {
-            last_epoch: log.epoch_for_offset(log.end_offset() - 1).unwrap_or(-1),
+            last_epoch: log.epoch_for_offset(log.end_offset() - 1).unwrap_or(LeaderEpoch::UNKNOWN),
             end_offset: log.end_offset(),
         };
         Found { topic: &self.topic, end: self.log.as_deref().map(end_of) }
@@ -152,7 +153,7 @@ pub struct Directories {
     /// Whose directories these are, by path; written when the cluster is known.
     owners: Mutex<Vec<(PathBuf, Owner)>>,
     /// From the clean-shutdown marker; -1: the last stop was not a clean one.
-    previous_broker_epoch: i64,
+    previous_broker_epoch: BrokerEpoch,
     /// Replicas that were on their way into a directory when the last process ended.
     pub(super) interrupted_moves: Mutex<Vec<(PartitionId, PathBuf)>>,
     /// Where replicas are to be made that are not here yet (KIP-113).
@@ -171,7 +172,7 @@ impl Directories {
             locks: Vec::new(),
             deletions: Mutex::default(),
             owners: Mutex::default(),
-            previous_broker_epoch: -1,
+            previous_broker_epoch: BrokerEpoch::UNKNOWN,
             interrupted_moves: Mutex::default(),
             preferred: Mutex::default(),
             #[cfg(test)]
@@ -199,16 +200,16 @@ impl Directories {
         }
         if !failures.is_empty() {
             // This may be everything that the broker had of a partition.
-            directories.previous_broker_epoch = -1;
+            directories.previous_broker_epoch = BrokerEpoch::UNKNOWN;
         }
         Ok(directories)
     }
 
-    fn claim_one(&mut self, broker_id: i32, path: &Path) -> Result<(), LogError> {
+    fn claim_one(&mut self, broker_id: BrokerId, path: &Path) -> Result<(), LogError> {
         self.locks.push(directory::lock(path)?);
-        self.note_owner(broker_id, path)?;
+        self.note_owner(broker_id.0, path)?;
         // One directory that was not closed cleanly is enough: what it held may be gone.
-        let epoch = directory::read_clean_shutdown(path)?.unwrap_or(-1);
+        let epoch = directory::read_clean_shutdown(path)?.unwrap_or(BrokerEpoch::UNKNOWN);
         let is_first = self.all.is_empty();
         self.previous_broker_epoch = if is_first { epoch } else { self.previous_broker_epoch.min(epoch) };
         self.all.push(LogDir::new(path.to_owned()));
@@ -313,7 +314,7 @@ impl Directories {
     }
 
     /// Broker epoch of the last registration if the last stop was a clean one; -1: it was not.
-    pub fn previous_broker_epoch(&self) -> i64 {
+    pub fn previous_broker_epoch(&self) -> BrokerEpoch {
         self.previous_broker_epoch
     }
 

@@ -63,10 +63,7 @@ impl ReplicaFactory<'_> {
                 (log.map(Box::new), log_dir, kept)
             }
             Some(loaded) => (loaded.log, loaded.log_dir, Some(loaded.checkpointed)),
-            None if self
-                .directories
-                .is_missing(partition.directory(self.shared.options.broker_id.into())) =>
-            {
+            None if self.directories.is_missing(partition.directory(self.shared.options.broker_id)) => {
                 tracing::error!(
                     topic = &**topic,
                     partition = index,
@@ -100,7 +97,7 @@ impl ReplicaFactory<'_> {
     }
 
     fn is_another_in_sync(&self, partition: &PartitionImage) -> bool {
-        partition.isr.iter().any(|replica| replica.0 != self.shared.options.broker_id)
+        partition.isr.iter().any(|replica| *replica != self.shared.options.broker_id)
     }
 
     /// Brings back a damaged replica that was the only one in sync when the broker started, as soon as another one is in sync.

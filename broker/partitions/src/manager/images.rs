@@ -7,6 +7,7 @@ use std::cell::LazyCell;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
+use ottla_ids::BrokerId;
 use ottla_link::simulation::{Rule, is_off};
 use ottla_metadata::image::{MetadataDelta, MetadataImage, TopicImage};
 use ottla_metadata::{config, internal_topics};
@@ -95,11 +96,11 @@ impl ImageApplier<'_> {
     }
 
     /// Other brokers that may have a lease: those that are not fenced, and those that were removed without being fenced first.
-    fn others_with_a_lease(&mut self, old: &MetadataImage, new: &MetadataImage) -> Arc<[i32]> {
+    fn others_with_a_lease(&mut self, old: &MetadataImage, new: &MetadataImage) -> Arc<[BrokerId]> {
         let (now_ms, lease_ms) =
             (self.manager.shared.grant.clock().monotonic_ms(), self.manager.shared.grant.lease_ms());
         let removed = &mut self.applied.removed_brokers;
-        for id in unfenced(old).filter(|id| new.broker((*id).into()).is_none()) {
+        for id in unfenced(old).filter(|id| new.broker(*id).is_none()) {
             removed.add(now_ms, id, lease_ms);
         }
         let own = self.manager.shared.options.broker_id;
@@ -124,7 +125,7 @@ impl ImageApplier<'_> {
         let is_in_backlog = self.manager.backlog.lock().has(&topic.name);
         let (mut assigned, mut waiting) = (Vec::new(), BTreeSet::new());
         for (index, partition) in (0i32..).zip(&topic.partitions) {
-            let is_here = partition.replicas.iter().any(|replica| replica.0 == own);
+            let is_here = partition.replicas.contains(&own);
             if !is_here {
                 if let Some(moved) = partitions.remove(&index) {
                     moved.remove().delete(&topic.name, moved.id(), renamed);
@@ -232,7 +233,7 @@ impl ImageApplier<'_> {
         self.manager.directories.apply_cordons(config::broker_value(
             image,
             &self.manager.properties,
-            Some(self.manager.shared.options.broker_id),
+            Some(self.manager.shared.options.broker_id.0),
             CORDONED,
         ));
         let topics: Vec<Arc<TopicReplicas>> = {
@@ -348,7 +349,7 @@ impl ImageApplier<'_> {
         let own = self.manager.shared.options.broker_id;
         let topic_of = |id: &PartitionId| {
             let partition = image.partition(id.topic_id.into(), id.index)?;
-            let is_here = partition.replicas.iter().any(|replica| replica.0 == own);
+            let is_here = partition.replicas.contains(&own);
             image.topic_by_id(id.topic_id.into()).filter(|_| is_here).map(|topic| &*topic.name)
         };
         let others = self.manager.found.lock().sort_out(topic_of);
@@ -366,8 +367,8 @@ impl ImageApplier<'_> {
 }
 
 /// Brokers that are not fenced.
-fn unfenced(image: &MetadataImage) -> impl Iterator<Item = i32> + '_ {
-    image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id.0)
+fn unfenced(image: &MetadataImage) -> impl Iterator<Item = BrokerId> + '_ {
+    image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id)
 }
 
 /// What an image changes for replicas.

@@ -1,6 +1,7 @@
 //! Chooses what the controller must learn about logs. For a partition without a leader, that is what this replica has, so that
 //! the most complete replica can lead. For a partition that this broker leads, that is whether it has records.
 
+use ottla_ids::LeaderEpoch;
 use ottla_metadata::image::{MetadataImage, PartitionImage};
 use ottla_proto::controller::ReplicaLog;
 
@@ -41,7 +42,7 @@ impl LogReporter<'_> {
     /// The image may ask for what is in a log.
     pub(super) fn queue_if_asked(&self) {
         let Self { replica, partition, .. } = self;
-        let own = replica.shared.options.broker_id.into();
+        let own = replica.shared.options.broker_id;
         if partition.leader.is_some() && partition.isr.contains(&own) && !partition.returning.contains(&own) {
             let mut state = replica.lock();
             (state.is_short, state.was_never_flushed) = (false, false);
@@ -53,7 +54,7 @@ impl LogReporter<'_> {
 
     fn is_asked(&self) -> bool {
         let Self { image, replica, partition } = self;
-        let own = replica.shared.options.broker_id.into();
+        let own = replica.shared.options.broker_id;
         if partition.leader == Some(own) {
             return !partition.has_records && self.log_end() > 0;
         }
@@ -91,7 +92,10 @@ impl LogReporter<'_> {
             topic_id: bytes::Bytes::copy_from_slice(self.replica.topic_id().as_bytes()),
             partition: self.replica.index(),
             leader_epoch: partition.leader_epoch.0,
-            last_epoch: log.and_then(|log| log.epoch_for_offset(log_end - 1)).unwrap_or(-1),
+            last_epoch: log
+                .and_then(|log| log.epoch_for_offset(log_end - 1))
+                .unwrap_or(LeaderEpoch::UNKNOWN)
+                .0,
             log_end,
             // A new log is empty, and the partition may never have had a record.
             is_whole: is_all_that_is_left

@@ -25,6 +25,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch};
 use ottla_link::Grant;
 use ottla_metadata::config;
 use ottla_metadata::image::MetadataImage;
@@ -222,11 +223,13 @@ impl ReplicaManager {
 
     /// A partition's leader and its epoch by the newest image, which replicas see before anybody is told that one of them leads
     /// no more; -1: none, or there is no such partition.
-    pub fn leader_of(&self, id: PartitionId) -> (i32, i32) {
+    pub fn leader_of(&self, id: PartitionId) -> (BrokerId, LeaderEpoch) {
         let image = self.image.load();
-        image.partition(id.topic_id.into(), id.index).map_or((-1, -1), |partition| {
-            (partition.leader.map_or(-1, |leader| leader.0), partition.leader_epoch.0)
-        })
+        image
+            .partition(id.topic_id.into(), id.index)
+            .map_or((BrokerId::NONE, LeaderEpoch::UNKNOWN), |partition| {
+                (partition.leader.unwrap_or(BrokerId::NONE), partition.leader_epoch)
+            })
     }
 
     /// Every partition with a replica here.
@@ -235,9 +238,9 @@ impl ReplicaManager {
     }
 
     /// Where a broker listens for other brokers.
-    pub fn broker_endpoint(&self, broker: i32) -> Option<(String, u16)> {
+    pub fn broker_endpoint(&self, broker: BrokerId) -> Option<(String, u16)> {
         let image = self.image.load();
-        let registration = image.broker(broker.into())?;
+        let registration = image.broker(broker)?;
         let listener = &self.shared.options.inter_broker_listener;
         let endpoint = registration.endpoints.iter().find(|endpoint| endpoint.name == *listener)?;
         Some((endpoint.host.clone(), endpoint.port))
@@ -247,7 +250,7 @@ impl ReplicaManager {
     /// (KIP-841, KIP-903), and its replica has room.
     pub fn is_eligible(&self, replica: FetchingReplica, partition: PartitionId) -> bool {
         eligibility(&self.image.load(), replica.broker_id, partition).is_some_and(|(epoch, eligible)| {
-            eligible && (replica.broker_epoch == -1 || replica.broker_epoch == epoch)
+            eligible && (replica.broker_epoch == BrokerEpoch::UNKNOWN || replica.broker_epoch == epoch)
         })
     }
 
@@ -266,20 +269,20 @@ impl ReplicaManager {
         rack: &str,
         listener: &str,
         offset: i64,
-    ) -> i32 {
+    ) -> BrokerId {
         if rack.is_empty() || !self.selects_by_rack || !partition.is_leader() {
-            return -1;
+            return BrokerId::NONE;
         }
         let image = self.image.load();
-        let is_near = |broker: i32| {
-            let registration = image.broker(broker.into()).filter(|registration| !registration.fenced);
+        let is_near = |broker: BrokerId| {
+            let registration = image.broker(broker).filter(|registration| !registration.fenced);
             registration.is_some_and(|registration| {
                 registration.rack.as_deref() == Some(rack)
                     && registration.endpoints.iter().any(|endpoint| endpoint.name == listener)
             })
         };
         if is_near(self.shared.options.broker_id) {
-            -1
+            BrokerId::NONE
         } else {
             partition.reader().nearest_follower(offset, is_near)
         }
@@ -288,7 +291,8 @@ impl ReplicaManager {
     /// Whether a switch of the broker is on, as it is set now.
     pub fn is_enabled(&self, name: &str) -> bool {
         let image = self.image();
-        let value = config::broker_value(&image, &self.properties, Some(self.shared.options.broker_id), name);
+        let value =
+            config::broker_value(&image, &self.properties, Some(self.shared.options.broker_id.0), name);
         value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
     }
 
@@ -305,7 +309,7 @@ impl ReplicaManager {
     }
 
     fn cleans_up_in(&self, image: &MetadataImage) -> bool {
-        config::cleans_up(image, &self.properties, self.shared.options.broker_id)
+        config::cleans_up(image, &self.properties, self.shared.options.broker_id.0)
     }
 
     /// Whether all replicas of a partition are in sync, also those that a reassignment adds.
@@ -369,7 +373,7 @@ impl ReplicaManager {
             open.push((partition.id(), loaded));
         }
         let threads = self.shared.options.recovery_threads;
-        self.directories.close(open, self.shared.grant.broker_epoch(), threads);
+        self.directories.close(open, BrokerEpoch(self.shared.grant.broker_epoch()), threads);
     }
 
     /// Paths of removed replicas whose time has come.
@@ -379,12 +383,16 @@ impl ReplicaManager {
 }
 
 /// A broker's epoch in the image, and whether it may join the ISR of a partition.
-fn eligibility(image: &MetadataImage, broker: i32, partition: PartitionId) -> Option<(i64, bool)> {
-    let registration = image.broker(broker.into())?;
+fn eligibility(
+    image: &MetadataImage,
+    broker: BrokerId,
+    partition: PartitionId,
+) -> Option<(BrokerEpoch, bool)> {
+    let registration = image.broker(broker)?;
     // Most brokers have room everywhere.
     let is_full = !registration.full_directories.is_empty()
         && image
             .partition(partition.topic_id.into(), partition.index)
-            .is_some_and(|partition| registration.is_full(partition.directory(broker.into())));
-    Some((registration.epoch.0, registration.is_eligible() && !is_full))
+            .is_some_and(|partition| registration.is_full(partition.directory(broker)));
+    Some((registration.epoch, registration.is_eligible() && !is_full))
 }

@@ -2,6 +2,7 @@
 //! again if its offsets are outside the leader's log. The fetcher calls this code.
 
 use bytes::Bytes;
+use ottla_ids::LeaderEpoch;
 use ottla_log::{Log, LogError};
 use ottla_replica::Input;
 use ottla_replica::follower::{EpochEnd, truncation_offset};
@@ -18,9 +19,9 @@ pub struct FetchPosition {
     /// First offset of the log.
     pub log_start_offset: i64,
     /// Epoch of the last record; -1: none.
-    pub last_fetched_epoch: i32,
+    pub last_fetched_epoch: LeaderEpoch,
     /// The epoch to fetch under.
-    pub leader_epoch: i32,
+    pub leader_epoch: LeaderEpoch,
 }
 
 /// Why an answer was not applied.
@@ -28,7 +29,7 @@ pub struct FetchPosition {
 pub enum FollowError {
     /// The replica does not follow in this epoch any more: drop the answer.
     #[error("the partition no longer follows leader epoch {0}")]
-    Outdated(i32),
+    Outdated(LeaderEpoch),
     /// The replica has no log.
     #[error("the partition is offline")]
     Offline,
@@ -54,7 +55,7 @@ pub(super) enum History {
 
 impl History {
     /// Compares a log with one that has this latest epoch and this end.
-    pub(super) fn compare(log: &Log, latest_epoch: i32, end_offset: i64) -> Self {
+    pub(super) fn compare(log: &Log, latest_epoch: LeaderEpoch, end_offset: i64) -> Self {
         match log.end_offset_for_epoch(latest_epoch) {
             None => Self::Unknown,
             Some((epoch, end)) if epoch < latest_epoch || end < end_offset => {
@@ -74,7 +75,7 @@ pub(super) fn cut_for(log: &Log, log_start: i64, diverging: EpochEnd) -> i64 {
 
 impl State {
     /// The log, if this replica follows in this leader epoch.
-    pub(crate) fn followed_log(&self, leader_epoch: i32) -> Result<&Log, FollowError> {
+    pub(crate) fn followed_log(&self, leader_epoch: LeaderEpoch) -> Result<&Log, FollowError> {
         if !self.machine.is_follower() || self.machine.leader_epoch() != leader_epoch {
             return Err(FollowError::Outdated(leader_epoch));
         }
@@ -86,12 +87,12 @@ impl State {
 #[derive(Debug)]
 pub struct Follower<'a> {
     partition: &'a Partition,
-    leader_epoch: i32,
+    leader_epoch: LeaderEpoch,
 }
 
 impl Partition {
     /// To apply what the leader of this epoch has answered.
-    pub fn as_follower(&self, leader_epoch: i32) -> Follower<'_> {
+    pub fn as_follower(&self, leader_epoch: LeaderEpoch) -> Follower<'_> {
         Follower { partition: self, leader_epoch }
     }
 }
@@ -104,7 +105,7 @@ impl Follower<'_> {
         Ok(FetchPosition {
             offset: log.end_offset(),
             log_start_offset: log_start(log, state.tier.as_deref()),
-            last_fetched_epoch: log.latest_epoch().unwrap_or(-1),
+            last_fetched_epoch: log.latest_epoch().unwrap_or(LeaderEpoch::UNKNOWN),
             leader_epoch: self.leader_epoch,
         })
     }
@@ -193,7 +194,7 @@ impl Follower<'_> {
         if offset < high_watermark {
             tracing::warn!(topic = %self.partition.topic(), partition = self.partition.index(), offset, high_watermark, "truncating committed records because of an unclean election or data loss at the leader");
         }
-        tracing::info!(topic = %self.partition.topic(), partition = self.partition.index(), offset, log_end = log.end_offset(), diverging_epoch = diverging.epoch, diverging_end = diverging.end_offset, own_epoch = log.latest_epoch(), "truncating records that the leader does not have");
+        tracing::info!(topic = %self.partition.topic(), partition = self.partition.index(), offset, log_end = log.end_offset(), diverging_epoch = diverging.epoch.0, diverging_end = diverging.end_offset, own_epoch = log.latest_epoch().map(i32::from), "truncating records that the leader does not have");
         self.partition.shared.counters.truncations.add(1);
         let cut = match &mut state.tier {
             Some(tier) => tier.truncate_log(log, offset),

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use ottla_ids::LeaderEpoch;
 use ottla_link::control_runtime::aside;
 use ottla_log::LogError;
 use ottla_replica::{Input, Now};
@@ -34,7 +35,7 @@ pub(super) struct AppendMode {
     /// The acks of the request: 0, 1 or -1.
     pub(super) acks: i16,
     /// Refuse unless this replica leads in exactly this epoch.
-    pub(super) leader_epoch_required: Option<i32>,
+    pub(super) leader_epoch_required: Option<LeaderEpoch>,
     /// Wall clock.
     pub(super) now_ms: i64,
     /// The transaction that the records belong to, if any.
@@ -53,7 +54,7 @@ pub struct AppendedRecords {
     /// First offset of the log.
     pub log_start_offset: i64,
     /// Leader epoch at the time of the append.
-    pub leader_epoch: i32,
+    pub leader_epoch: LeaderEpoch,
     /// Bytes that were written. The topic's codec can make them many more than the client has sent.
     pub written_bytes: usize,
     /// Estimated time that a client's records took, as the number of uncompressed bytes that can be checked in that time.
@@ -199,7 +200,7 @@ impl Leader<'_> {
         &self,
         records: Bytes,
         acks: i16,
-        leader_epoch: i32,
+        leader_epoch: LeaderEpoch,
         now_ms: i64,
     ) -> Result<AppendedRecords, ProduceRefusal> {
         let admission = Admission::Coordinator;

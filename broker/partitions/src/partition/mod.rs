@@ -41,6 +41,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use arc_swap::ArcSwap;
+use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch};
 use ottla_link::Lock;
 use ottla_link::simulation::{Rule, is_off};
 use ottla_log::{Log, LogError};
@@ -108,7 +109,7 @@ pub struct State {
 
 impl State {
     /// The leader that this replica knows, and its epoch.
-    fn current_leader(&self) -> (i32, i32) {
+    fn current_leader(&self) -> (BrokerId, LeaderEpoch) {
         (self.machine.leader(), self.machine.leader_epoch())
     }
 
@@ -324,7 +325,7 @@ impl Partition {
     }
 
     /// Whether this broker leads in this epoch, and nobody else can lead at this moment.
-    pub fn leads_undisputed(&self, leader_epoch: i32) -> bool {
+    pub fn leads_undisputed(&self, leader_epoch: LeaderEpoch) -> bool {
         let leads = {
             let state = self.lock();
             state.machine.is_leader() && state.machine.leader_epoch() == leader_epoch
@@ -380,7 +381,7 @@ impl Partition {
                 if let Some(log) = &mut state.log {
                     log.begin_leader_epoch(leader_epoch, start_offset);
                 }
-                tracing::debug!(topic = %self.topic, partition = self.id.index, leader_epoch, start_offset, "leads");
+                tracing::debug!(topic = %self.topic, partition = self.id.index, leader_epoch = leader_epoch.0, start_offset, "leads");
             }
             Effect::AskPredecessors => self.shared.predecessors.put(self.id, ()),
             Effect::LeadershipLost => {
@@ -393,7 +394,11 @@ impl Partition {
                 state.waiting.wake_fetches(wakes);
             }
             Effect::StopFollowing => {
-                self.shared.following.push(Following { id: self.id, leader: -1, leader_epoch: -1 });
+                self.shared.following.push(Following {
+                    id: self.id,
+                    leader: BrokerId::NONE,
+                    leader_epoch: LeaderEpoch::UNKNOWN,
+                });
                 state.waiting.wake_fetches(wakes);
             }
         }
@@ -509,11 +514,11 @@ impl Partition {
             state.machine.set_options(rules.machine_options(&self.shared.options));
             if let Some(log) = &state.log {
                 let assignment = Assignment {
-                    leader: partition.leader.map_or(-1, |leader| leader.0),
-                    leader_epoch: partition.leader_epoch.0,
-                    partition_epoch: partition.partition_epoch.0,
-                    replicas: partition.replicas.iter().map(|replica| replica.0).collect(),
-                    isr: partition.isr.iter().map(|replica| replica.0).collect(),
+                    leader: partition.leader.unwrap_or(BrokerId::NONE),
+                    leader_epoch: partition.leader_epoch,
+                    partition_epoch: partition.partition_epoch,
+                    replicas: partition.replicas.clone(),
+                    isr: partition.isr.clone(),
                     log_start: log_start(log, state.tier.as_deref()),
                     log_end: log.end_offset(),
                     synced_end: log.recovery_point(),
@@ -526,10 +531,10 @@ impl Partition {
                 self.flusher().sync_rest(state);
                 // A replica that is back does not lead in an epoch that it has given up. The controller raises the epoch when it hears that
                 // the replica is absent, and lets it lead again when it hears that it is not.
-                let is_named = partition.leader == Some(self.shared.options.broker_id.into());
+                let is_named = partition.leader == Some(self.shared.options.broker_id);
                 let absence = (is_named && !state.machine.is_leader()).then_some(Absence::Interrupted);
                 // The controller may have heard that the replica is absent after it was back.
-                let known = Absence::of(partition.directory(self.shared.options.broker_id.into()));
+                let known = Absence::of(partition.directory(self.shared.options.broker_id));
                 if std::mem::replace(&mut state.absence, absence) != absence || known != absence {
                     self.shared.placement_changed.notify_one();
                 }
@@ -619,7 +624,7 @@ impl Partition {
     }
 
     /// The leader epoch, and who led before and may not know of it; nobody: this replica does not lead.
-    pub fn predecessors(&self) -> (i32, Vec<i32>) {
+    pub fn predecessors(&self) -> (LeaderEpoch, Vec<BrokerId>) {
         let now = self.shared.grant.now();
         let state = self.state.lock();
         (state.machine.leader_epoch(), state.machine.predecessors(now))
@@ -632,16 +637,16 @@ impl Partition {
 
     /// Time passed: lag, unanswered proposals, replies whose clients are gone. `eligible` says of a broker which epoch the
     /// image has for it and whether it may join an ISR.
-    pub fn tick(&self, eligible: &dyn Fn(i32) -> Option<(i64, bool)>) {
+    pub fn tick(&self, eligible: &dyn Fn(BrokerId) -> Option<(BrokerEpoch, bool)>) {
         self.locked(|state, wakes| {
-            let outside: Vec<i32> = state
+            let outside: Vec<BrokerId> = state
                 .machine
                 .followers()
                 .filter(|follower| !follower.in_isr)
                 .map(|follower| follower.broker)
                 .collect();
             for broker in outside {
-                let (broker_epoch, eligible) = eligible(broker).unwrap_or((-1, false));
+                let (broker_epoch, eligible) = eligible(broker).unwrap_or((BrokerEpoch::UNKNOWN, false));
                 self.step(state, Input::BrokerChanged { broker, broker_epoch, eligible }, wakes);
             }
             let leader_epoch = state.machine.leader_epoch();

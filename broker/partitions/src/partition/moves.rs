@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
+use ottla_ids::LeaderEpoch;
 use ottla_link::Clock;
 use ottla_log::{Log, LogError, directory};
 use ottla_wire::error_code::ErrorCode;
@@ -260,7 +261,7 @@ impl<'a> Move<'a> {
                 let is_same =
                     self.partition.lock().log.as_ref().is_some_and(|log| log.generation() == generation);
                 if is_same {
-                    copy.append_as_follower(&bytes, -1)?;
+                    copy.append_as_follower(&bytes, LeaderEpoch::UNKNOWN)?;
                 }
             }
         }
@@ -297,7 +298,7 @@ impl<'a> Move<'a> {
                     bytes_left -= slice.length;
                     let bytes =
                         slice.to_bytes().map_err(LogError::io("cannot read", state.log_dir.path()))?;
-                    copy.append_as_follower(&bytes, -1)?;
+                    copy.append_as_follower(&bytes, LeaderEpoch::UNKNOWN)?;
                 }
                 Next::Append(..) | Next::Truncate(_) | Next::StartOver(_) => {
                     return Ok(Replaced::NotYet(copy));
@@ -390,6 +391,7 @@ fn wait_for_rate(bytes: u64, bytes_per_second: u64, stop: &CancellationToken) {
 #[cfg(test)]
 mod tests {
     use bytes::BytesMut;
+    use ottla_ids::BrokerId;
     use ottla_link::Grant;
     use ottla_log::LogConfig;
     use ottla_test_images::{TOPIC, image};
@@ -406,7 +408,7 @@ mod tests {
                 let mut builder = BatchBuilder::new(BatchOptions::default());
                 builder.add(0, None, Some(epoch.to_string().as_bytes()), &[]).unwrap();
                 let mut batch = BytesMut::from(&builder.finish().unwrap()[..]);
-                log.append_as_leader(&mut batch, *epoch, 0).unwrap();
+                log.append_as_leader(&mut batch, LeaderEpoch(*epoch), 0).unwrap();
             }
         }
         Box::new(log)
@@ -416,7 +418,7 @@ mod tests {
     #[test]
     fn a_copy_gives_up_every_record_that_the_replica_does_not_have() {
         let dir = tempfile::tempdir().unwrap();
-        let options = ReplicaOptions::new(1, vec![dir.path().join("logs")]);
+        let options = ReplicaOptions::new(BrokerId(1), vec![dir.path().join("logs")]);
         std::fs::create_dir(dir.path().join("logs")).unwrap();
         let manager = ReplicaManager::open(options, Arc::default(), Arc::new(Grant::new())).unwrap();
         manager.apply_image(&image(1, 1, 2, (6, 0), &[1, 2]), None);

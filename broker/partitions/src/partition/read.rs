@@ -3,6 +3,7 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 
+use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch};
 use ottla_link::simulation::{Rule, is_off};
 use ottla_log::{Found, Log, LogError, ReadSlice, TimeQuery, Timed};
 use ottla_replica::follower::EpochEnd;
@@ -30,9 +31,9 @@ pub enum Isolation {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FetchingReplica {
     /// Its id.
-    pub broker_id: i32,
+    pub broker_id: BrokerId,
     /// Its broker epoch; -1: it did not say.
-    pub broker_epoch: i64,
+    pub broker_epoch: BrokerEpoch,
 }
 
 /// A fetch of one partition.
@@ -43,9 +44,9 @@ pub struct FetchPartition {
     /// Of records.
     pub bytes_max: usize,
     /// The leader epoch that the reader knows; -1: none.
-    pub current_leader_epoch: i32,
+    pub current_leader_epoch: LeaderEpoch,
     /// Epoch of the reader's last record; -1: none.
-    pub last_fetched_epoch: i32,
+    pub last_fetched_epoch: LeaderEpoch,
     /// First offset of a follower's log.
     pub log_start_offset: i64,
     /// For consumers.
@@ -57,7 +58,7 @@ pub struct FetchPartition {
     /// Whether a follower may answer (KIP-392).
     pub allow_follower: bool,
     /// A nearer replica that the consumer is to be sent to (KIP-392); -1: none.
-    pub preferred_read_replica: i32,
+    pub preferred_read_replica: BrokerId,
     /// Give the first batch even if it is larger than `bytes_max`: otherwise a large batch stops its readers for ever.
     pub at_least_one_batch: bool,
 }
@@ -80,15 +81,15 @@ pub struct FetchResult {
     /// Counts those bytes once they are on their way to a consumer.
     pub traffic: Option<Arc<PartitionTraffic>>,
     /// The reader's history is not the leader's (epoch, end offset): it truncates and asks again.
-    pub diverging: Option<(i32, i64)>,
+    pub diverging: Option<(LeaderEpoch, i64)>,
     /// -1: read here.
-    pub preferred_read_replica: i32,
+    pub preferred_read_replica: BrokerId,
     /// The throttle of replication, or the quota for downloads, holds its records back: it is to be looked at again.
     pub is_throttled: bool,
     /// The reader may see records at its offset, whether or not they fit into this answer.
     pub has_records: bool,
     /// With an error about leadership: the leader and its epoch, -1 where not known.
-    pub current_leader: Option<(i32, i32)>,
+    pub current_leader: Option<(BrokerId, LeaderEpoch)>,
 }
 
 impl FetchResult {
@@ -103,7 +104,7 @@ impl FetchResult {
             slice: None,
             traffic: None,
             diverging: None,
-            preferred_read_replica: -1,
+            preferred_read_replica: BrokerId::NONE,
             is_throttled: false,
             has_records: false,
             current_leader: None,
@@ -142,7 +143,7 @@ pub enum OffsetQuery {
 pub struct OffsetSearch {
     query: OffsetQuery,
     isolation: Option<Isolation>,
-    current_leader_epoch: i32,
+    current_leader_epoch: LeaderEpoch,
     allow_follower: bool,
     /// The record is not before this offset.
     from: i64,
@@ -150,12 +151,12 @@ pub struct OffsetSearch {
 
 impl OffsetSearch {
     /// `isolation` none: a follower, which sees the whole log.
-    pub fn new(query: OffsetQuery, isolation: Option<Isolation>, current_leader_epoch: i32) -> Self {
+    pub fn new(query: OffsetQuery, isolation: Option<Isolation>, current_leader_epoch: LeaderEpoch) -> Self {
         Self { query, isolation, current_leader_epoch, allow_follower: false, from: 0 }
     }
 
     /// For tools that inspect replicas: a follower answers too, and records count before they are committed.
-    pub fn of_replica(query: OffsetQuery, current_leader_epoch: i32) -> Self {
+    pub fn of_replica(query: OffsetQuery, current_leader_epoch: LeaderEpoch) -> Self {
         Self { allow_follower: true, ..Self::new(query, None, current_leader_epoch) }
     }
 }
@@ -168,12 +169,12 @@ pub struct FoundOffset {
     /// The offset.
     pub offset: i64,
     /// Leader epoch of the offset; -1: not known.
-    pub leader_epoch: i32,
+    pub leader_epoch: LeaderEpoch,
 }
 
 impl FoundOffset {
     /// There is no such offset.
-    pub const NONE: Self = Self { timestamp: -1, offset: -1, leader_epoch: -1 };
+    pub const NONE: Self = Self { timestamp: -1, offset: -1, leader_epoch: LeaderEpoch::UNKNOWN };
 }
 
 /// Up to where a reader sees the log.
@@ -292,7 +293,7 @@ impl Reader<'_> {
             state.waiting.release_deletions(&state.machine, wakes);
         }
         let mut result = Self::offsets(state);
-        if fetch.preferred_read_replica >= 0 && fetch.replica.is_none() {
+        if fetch.preferred_read_replica.is_known() && fetch.replica.is_none() {
             result.preferred_read_replica = fetch.preferred_read_replica;
             return Ok(result);
         }
@@ -326,20 +327,21 @@ impl Reader<'_> {
     }
 
     /// Whether what a follower is sent counts against the leader's throttle: only while it catches up (KIP-73).
-    fn is_throttled(&self, state: &State, broker: i32) -> bool {
+    fn is_throttled(&self, state: &State, broker: BrokerId) -> bool {
         self.partition.rules().is_throttled_as_leader(self.partition.index())
             && !state.machine.followers().any(|follower| follower.broker == broker && follower.in_isr)
     }
 
     /// The in-sync follower that has most of the log, of those that `is_near` and that have this offset (KIP-392); -1: none.
-    pub fn nearest_follower(&self, offset: i64, is_near: impl Fn(i32) -> bool) -> i32 {
+    pub fn nearest_follower(&self, offset: i64, is_near: impl Fn(BrokerId) -> bool) -> BrokerId {
         let state = self.partition.lock();
         if !state.machine.is_leader() {
-            return -1;
+            return BrokerId::NONE;
         }
         let has_it = |view: &FollowerView| view.in_isr && view.log_end >= offset && view.log_start <= offset;
         let near = state.machine.followers().filter(|view| has_it(view) && is_near(view.broker));
-        near.max_by_key(|view| (view.log_end, std::cmp::Reverse(view.broker))).map_or(-1, |view| view.broker)
+        near.max_by_key(|view| (view.log_end, std::cmp::Reverse(view.broker)))
+            .map_or(BrokerId::NONE, |view| view.broker)
     }
 
     fn read_slice(
@@ -390,7 +392,7 @@ impl Reader<'_> {
     fn check_reader(
         &self,
         state: &State,
-        current_leader_epoch: i32,
+        current_leader_epoch: LeaderEpoch,
         allow_follower: bool,
     ) -> Result<(), ErrorCode> {
         if state.log.is_none() {
@@ -400,7 +402,7 @@ impl Reader<'_> {
                 ErrorCode::KafkaStorageError
             });
         }
-        if current_leader_epoch >= 0 {
+        if current_leader_epoch.is_known() {
             let known = state.machine.leader_epoch();
             if current_leader_epoch < known {
                 return Err(ErrorCode::FencedLeaderEpoch);
@@ -423,8 +425,11 @@ impl Reader<'_> {
     }
 
     /// Where the reader's history parts from this log's, if it does.
-    fn divergence(state: &State, fetch: &FetchPartition) -> Result<Option<(i32, i64)>, Box<FetchResult>> {
-        if fetch.last_fetched_epoch < 0 {
+    fn divergence(
+        state: &State,
+        fetch: &FetchPartition,
+    ) -> Result<Option<(LeaderEpoch, i64)>, Box<FetchResult>> {
+        if !fetch.last_fetched_epoch.is_known() {
             return Ok(None);
         }
         let Some(log) = &state.log else { return Ok(None) };
@@ -463,7 +468,7 @@ impl Reader<'_> {
         &self,
         query: OffsetQuery,
         isolation: Option<Isolation>,
-        current_leader_epoch: i32,
+        current_leader_epoch: LeaderEpoch,
     ) -> Result<FoundOffset, ErrorCode> {
         self.search_offset(OffsetSearch::new(query, isolation, current_leader_epoch), &mut || {})
     }
@@ -495,7 +500,8 @@ impl Reader<'_> {
         let (log, tier) = (state.log.as_deref().ok_or(ErrorCode::KafkaStorageError)?, state.tier.as_deref());
         let reach = self.reach(&state, log, isolation);
         let at = |offset: Option<i64>| {
-            let leader_epoch = offset.and_then(|offset| log.epoch_for_offset(offset)).unwrap_or(-1);
+            let leader_epoch =
+                offset.and_then(|offset| log.epoch_for_offset(offset)).unwrap_or(LeaderEpoch::UNKNOWN);
             Ok(Break(FoundOffset { timestamp: -1, offset: offset.unwrap_or(-1), leader_epoch }))
         };
         let time = match (query, tier) {
@@ -574,13 +580,14 @@ impl Reader<'_> {
     /// all records are gone the end is where the first one that is left begins: who has read up to there reads on.
     pub fn end_offset_for_leader_epoch(
         &self,
-        leader_epoch: i32,
-        current_leader_epoch: i32,
+        leader_epoch: LeaderEpoch,
+        current_leader_epoch: LeaderEpoch,
     ) -> Result<Option<EpochEnd>, ErrorCode> {
         let state = self.partition.lock();
         self.check_reader(&state, current_leader_epoch, false)?;
         let log = state.log.as_ref().ok_or(ErrorCode::KafkaStorageError)?;
-        let is_unknown = leader_epoch < 0 || leader_epoch > log.latest_epoch().unwrap_or(-1);
+        let is_unknown =
+            !leader_epoch.is_known() || leader_epoch > log.latest_epoch().unwrap_or(LeaderEpoch::UNKNOWN);
         let gone = || log.start_of_next_epoch(leader_epoch).map(|start| (leader_epoch, start));
         let found = if is_unknown { None } else { log.end_offset_for_epoch(leader_epoch).or_else(gone) };
         Ok(found.map(|(epoch, end_offset)| EpochEnd { epoch, end_offset }))

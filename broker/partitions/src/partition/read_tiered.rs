@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use ottla_ids::LeaderEpoch;
 use ottla_log::{Log, ReadSlice};
 use ottla_tier::{Folder, Part, Wanted};
 use ottla_tier_store::{Found, Lookup, Requester, TierStore};
@@ -28,7 +29,7 @@ impl ReplicaTier {
     /// Whether a follower has to start again with the leader's tier index. `is_lost`: the leader cannot continue its log.
     pub(super) fn sends_follower_on(&self, log: &Log, fetch: &FetchPartition, is_lost: bool) -> bool {
         let local_start = log.log_start_offset();
-        let is_empty = fetch.last_fetched_epoch < 0;
+        let is_empty = !fetch.last_fetched_epoch.is_known();
         let skips =
             is_empty && self.rules.new_replicas_skip_store && self.index.end_offset() > Some(fetch.offset);
         skips || (self.index.log_start_offset() < local_start && (is_lost || fetch.offset < local_start))
@@ -69,8 +70,8 @@ impl ReplicaTier {
     /// The first offset of the whole log.
     pub(super) fn earliest(&self, log: &Log) -> Result<FoundOffset, ErrorCode> {
         let offset = self.index.log_start_offset();
-        let of_part = || self.index.part_with(offset).map(|part| part.first_leader_epoch);
-        let leader_epoch = log.epoch_for_offset(offset).or_else(of_part).unwrap_or(-1);
+        let of_part = || self.index.part_with(offset).map(|part| LeaderEpoch(part.first_leader_epoch));
+        let leader_epoch = log.epoch_for_offset(offset).or_else(of_part).unwrap_or(LeaderEpoch::UNKNOWN);
         let found = FoundOffset { timestamp: -1, offset, leader_epoch };
         self.is_start_known.then_some(found).ok_or(ErrorCode::OffsetNotAvailable)
     }
@@ -131,7 +132,7 @@ impl Place {
         let store = store.ok_or(ErrorCode::KafkaStorageError)?;
         match store.cache().find_time(self.folder, self.part, timestamp, self.offsets) {
             Lookup::Ready(Found::Here((timestamp, offset, leader_epoch))) => {
-                Ok(Found::Here(FoundOffset { timestamp, offset, leader_epoch }))
+                Ok(Found::Here(FoundOffset { timestamp, offset, leader_epoch: LeaderEpoch(leader_epoch) }))
             }
             Lookup::Ready(Found::NotBefore(offset)) => Ok(Found::NotBefore(offset)),
             Lookup::Pending | Lookup::Throttled => Err(ErrorCode::ReplicaNotAvailable),

@@ -5,6 +5,7 @@
 //! belongs to it. Otherwise, a late record could arrive after the marker of its transaction and hold back the last stable offset
 //! for ever. Each question has a guard; a marker that arrives between the answer and the append makes the guard invalid.
 
+use ottla_ids::LeaderEpoch;
 use ottla_link::Clock;
 use ottla_link::simulation::{Rule, is_off};
 use ottla_log::{Log, LogError, Remembered, SharedLimit};
@@ -193,7 +194,7 @@ impl Transactions<'_> {
 
     /// The last record of the log, as if it had been appended in that epoch: with whatever epoch it was, it is committed as
     /// soon as this is.
-    fn end_as_appended(&self, leader_epoch: i32) -> Option<AppendedRecords> {
+    fn end_as_appended(&self, leader_epoch: LeaderEpoch) -> Option<AppendedRecords> {
         let state = self.partition.lock();
         let log = state.log.as_ref()?;
         let last_offset = log.end_offset() - 1;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_ids::{BrokerId, LeaderEpoch};
 use ottla_replica::FollowerView;
 
 use super::{Partition, State};
@@ -24,9 +25,9 @@ pub struct PartitionView {
     /// Whether the replica has no log: its directory is offline.
     pub is_offline: bool,
     /// The leader epoch that it knows.
-    pub leader_epoch: i32,
+    pub leader_epoch: LeaderEpoch,
     /// The committed ISR; empty: not the leader.
-    pub isr: Vec<i32>,
+    pub isr: Vec<BrokerId>,
     /// Replicas; 0: not the leader.
     pub replica_count: usize,
     /// Fewer in the ISR than `min.insync.replicas`.

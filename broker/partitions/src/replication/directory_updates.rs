@@ -86,7 +86,7 @@ async fn tell_places(manager: &ReplicaManager, client: &ControllerClient) -> boo
         return true;
     }
     let command = proto::AssignReplicasToDirectories {
-        broker_id: manager.shared().options.broker_id,
+        broker_id: manager.shared().options.broker_id.0,
         broker_epoch: manager.shared().grant.broker_epoch(),
         assignments,
     };
@@ -99,7 +99,7 @@ async fn tell_places(manager: &ReplicaManager, client: &ControllerClient) -> boo
 fn misplaced(manager: &ReplicaManager) -> Vec<proto::DirectoryAssignment> {
     let image = manager.image();
     let has_one = manager.directories().all().len() == 1;
-    let own = manager.shared().options.broker_id.into();
+    let own = manager.shared().options.broker_id;
     let mut found = Vec::new();
     for partition in manager.partitions() {
         let absence = partition.absence();
@@ -129,6 +129,7 @@ fn misplaced(manager: &ReplicaManager) -> Vec<proto::DirectoryAssignment> {
 mod tests {
     use std::collections::BTreeMap;
 
+    use ottla_ids::{BrokerId, LeaderEpoch};
     use ottla_link::{Clock, Grant};
     use ottla_metadata::decide::{Situation, decide};
     use ottla_metadata::image::INTERRUPTED_DIRECTORY;
@@ -178,7 +179,7 @@ mod tests {
             let dir = tempfile::tempdir().unwrap();
             let grant = Arc::new(Grant::new());
             grant.renew_lease(u64::MAX);
-            let options = ReplicaOptions::new(1, vec![dir.path().to_owned()]);
+            let options = ReplicaOptions::new(BrokerId(1), vec![dir.path().to_owned()]);
             let manager = ReplicaManager::open(options, Arc::default(), grant).unwrap();
             manager.apply_image(&image(1, 1, 1, (5, 0), isr), None);
             let partition = manager.by_name(TOPIC, 0).unwrap();
@@ -208,7 +209,7 @@ mod tests {
             tell(&manager);
             manager.bring_back();
             tell(&manager);
-            assert_eq!(manager.leader_of(partition.id()), next, "{isr:?}");
+            assert_eq!(manager.leader_of(partition.id()), (BrokerId(next.0), LeaderEpoch(next.1)), "{isr:?}");
             assert_eq!((append(&partition), misplaced(&manager).len()), (next.0 == 1, 0));
         }
     }

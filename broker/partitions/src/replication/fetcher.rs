@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_ids::{BrokerId, LeaderEpoch};
 use ottla_link::control_runtime::{aside, aside_if_many};
 use ottla_link::log_limit::LogLimit;
 use ottla_replica::follower::EpochEnd;
@@ -52,8 +53,8 @@ const IN_FLIGHT_MAX: usize = 2;
 /// Starts, updates and stops the fetchers when partitions get or lose leaders. When cancelled, returns after all
 /// fetchers have ended.
 pub async fn run(manager: Arc<ReplicaManager>, stop: CancellationToken) {
-    let mut fetchers: HashMap<i32, Running> = HashMap::new();
-    let mut leader_of: HashMap<PartitionId, i32> = HashMap::new();
+    let mut fetchers: HashMap<BrokerId, Running> = HashMap::new();
+    let mut leader_of: HashMap<PartitionId, BrokerId> = HashMap::new();
     loop {
         let changes = tokio::select! {
             () = stop.cancelled() => break,
@@ -66,7 +67,7 @@ pub async fn run(manager: Arc<ReplicaManager>, stop: CancellationToken) {
             {
                 fetcher.inbox.put(id, None);
             }
-            if following.leader < 0 {
+            if !following.leader.is_known() {
                 continue;
             }
             leader_of.insert(id, following.leader);
@@ -86,13 +87,13 @@ pub async fn run(manager: Arc<ReplicaManager>, stop: CancellationToken) {
 
 /// The task of a fetcher and its mailbox: partition and leader epoch, or `None` to stop.
 struct Running {
-    inbox: Arc<WorkQueue<Option<i32>>>,
+    inbox: Arc<WorkQueue<Option<LeaderEpoch>>>,
     stop: CancellationToken,
     task: JoinHandle<()>,
 }
 
 impl Running {
-    fn start(manager: Arc<ReplicaManager>, leader: i32, stop: CancellationToken) -> Self {
+    fn start(manager: Arc<ReplicaManager>, leader: BrokerId, stop: CancellationToken) -> Self {
         let inbox = Arc::new(WorkQueue::default());
         let fetcher = Fetcher {
             manager,
@@ -119,7 +120,7 @@ impl Running {
 /// A partition that this fetcher copies.
 struct Followed {
     partition: Arc<Partition>,
-    leader_epoch: i32,
+    leader_epoch: LeaderEpoch,
     /// Do not fetch before this time.
     paused_until: Option<Instant>,
     pause_ms: u64,
@@ -133,8 +134,8 @@ struct Followed {
 
 struct Fetcher {
     manager: Arc<ReplicaManager>,
-    leader: i32,
-    inbox: Arc<WorkQueue<Option<i32>>>,
+    leader: BrokerId,
+    inbox: Arc<WorkQueue<Option<LeaderEpoch>>>,
     followed: HashMap<PartitionId, Followed>,
     session: FollowerSession,
     /// Contains all partitions that have a `paused_until`.
@@ -163,7 +164,7 @@ impl Fetcher {
                         if matches!(error, PeerError::Io { .. }) {
                             self.manager.shared().unreachable.broke(self.leader);
                         }
-                        tracing::warn!(leader = self.leader, %error, "fetching from a leader failed; trying again");
+                        tracing::warn!(leader = self.leader.0, %error, "fetching from a leader failed; trying again");
                     }
                     self.failures = self.failures.saturating_add(1);
                     tokio::time::sleep(self.pause_after_failure()).await;
@@ -241,7 +242,7 @@ impl Fetcher {
     /// is gone.
     fn learn_port(&self) {
         let image = self.manager.image();
-        let Some(registration) = image.broker(self.leader.into()) else { return };
+        let Some(registration) = image.broker(self.leader) else { return };
         let (leader, address) = (self.leader, registration.grpc_endpoint.clone());
         if !address.is_empty() {
             let shared = Arc::clone(self.manager.shared());
@@ -269,7 +270,7 @@ impl Fetcher {
         }
     }
 
-    fn change(&mut self, changes: HashMap<PartitionId, Option<i32>>) {
+    fn change(&mut self, changes: HashMap<PartitionId, Option<LeaderEpoch>>) {
         for (id, leader_epoch) in changes {
             let found = leader_epoch.and_then(|epoch| Some((epoch, self.manager.by_id(id)?)));
             let Some((leader_epoch, partition)) = found else {
@@ -376,7 +377,7 @@ impl Fetcher {
                 if let Some(left_out) = REFUSED.line(&id) {
                     tracing::warn!(
                         ?id,
-                        leader = self.leader,
+                        leader = self.leader.0,
                         why,
                         left_out,
                         "rejected a fetched batch; fetching it again"
@@ -410,15 +411,15 @@ impl Fetcher {
             session_epoch,
             ..FetchRequest::default()
         };
-        request.replica_state.replica_id = options.broker_id;
+        request.replica_state.replica_id = options.broker_id.0;
         request.replica_state.replica_epoch = shared.grant.broker_epoch();
         // Sort by topic: consecutive partitions of a topic share its entry.
         for (id, position) in asked {
             let partition = fetch_request::Partition {
                 partition: id.index,
-                current_leader_epoch: position.leader_epoch,
+                current_leader_epoch: position.leader_epoch.0,
                 fetch_offset: position.offset,
-                last_fetched_epoch: position.last_fetched_epoch,
+                last_fetched_epoch: position.last_fetched_epoch.0,
                 log_start_offset: position.log_start_offset,
                 partition_max_bytes: options.replica_fetch_partition_bytes_max,
                 ..Default::default()
@@ -483,7 +484,7 @@ impl Fetcher {
             match partition
                 .as_tier_follower()
                 .question(true)
-                .filter(|(_, question)| question.leader_epoch == *leader_epoch)
+                .filter(|(_, question)| LeaderEpoch(question.leader_epoch) == *leader_epoch)
             {
                 Some((_, question)) => asking.push((Arc::clone(partition), question)),
                 None => self.pause(id),
@@ -518,7 +519,7 @@ impl Fetcher {
         match ErrorCode::from_code(answer.error_code) {
             ErrorCode::None if answer.diverging_epoch.end_offset >= 0 => {
                 let diverging = EpochEnd {
-                    epoch: answer.diverging_epoch.epoch,
+                    epoch: LeaderEpoch(answer.diverging_epoch.epoch),
                     end_offset: answer.diverging_epoch.end_offset,
                 };
                 self.on_disk(id, 0, move |partition| {
@@ -536,7 +537,7 @@ impl Fetcher {
             error => {
                 tracing::debug!(
                     ?id,
-                    leader = self.leader,
+                    leader = self.leader.0,
                     error = error.name(),
                     "the leader refused a fetch"
                 );

@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
 use ottla_link::log_limit::LogLimit;
 use ottla_link::{ControllerClient, SubmitError};
 use ottla_proto::controller::{
@@ -35,7 +36,11 @@ pub async fn run(manager: Arc<ReplicaManager>, client: Arc<ControllerClient>, st
         proposals.sort_by_key(|proposal| proposal.id);
         for batch in proposals.chunks(BATCH_PARTITIONS_MAX) {
             let grant = &manager.shared().grant;
-            let command = alter_partitions(manager.shared().options.broker_id, grant.broker_epoch(), batch);
+            let command = alter_partitions(
+                manager.shared().options.broker_id,
+                BrokerEpoch(grant.broker_epoch()),
+                batch,
+            );
             let reply = tokio::select! {
                 () = stop.cancelled() => return,
                 reply = client.submit(command, ControllerClient::PATIENCE) => reply,
@@ -59,27 +64,35 @@ pub async fn run(manager: Arc<ReplicaManager>, client: Arc<ControllerClient>, st
     }
 }
 
-fn alter_partitions(broker_id: i32, broker_epoch: i64, batch: &[IsrProposal]) -> AlterPartitions {
+fn alter_partitions(
+    broker_id: BrokerId,
+    broker_epoch: BrokerEpoch,
+    batch: &[IsrProposal],
+) -> AlterPartitions {
     let partitions = batch
         .iter()
         .map(|proposal| PartitionAlteration {
             topic_id: Bytes::copy_from_slice(proposal.id.topic_id.as_bytes()),
             partition: proposal.id.index,
-            leader_epoch: proposal.leader_epoch,
-            partition_epoch: proposal.partition_epoch,
+            leader_epoch: proposal.leader_epoch.0,
+            partition_epoch: proposal.partition_epoch.0,
             isr: proposal
                 .isr
                 .iter()
                 .map(|member| IsrMember {
-                    broker_id: member.broker,
-                    broker_epoch: if member.broker == broker_id { broker_epoch } else { member.broker_epoch },
+                    broker_id: member.broker.0,
+                    broker_epoch: if member.broker == broker_id {
+                        broker_epoch.0
+                    } else {
+                        member.broker_epoch.0
+                    },
                 })
                 .collect(),
             // A leader that proposes has taken over with what it has: an unclean election is over.
             recovering: false,
         })
         .collect();
-    AlterPartitions { broker_id, broker_epoch, partitions }
+    AlterPartitions { broker_id: broker_id.0, broker_epoch: broker_epoch.0, partitions }
 }
 
 fn by_partition(reply: AlterPartitionsReply) -> HashMap<PartitionId, AlteredPartition> {
@@ -125,9 +138,9 @@ fn error_of(code: i32) -> ErrorCode {
 /// The controller's answer for one partition in the machine's words.
 fn answer_of(altered: &AlteredPartition) -> IsrAnswer {
     let state = altered.state.as_ref().map(|state| IsrState {
-        leader_epoch: state.leader_epoch,
-        partition_epoch: state.partition_epoch,
-        isr: state.isr.clone(),
+        leader_epoch: LeaderEpoch(state.leader_epoch),
+        partition_epoch: PartitionEpoch(state.partition_epoch),
+        isr: state.isr.iter().copied().map(BrokerId).collect(),
     });
     match (error_of(altered.error_code), state) {
         (ErrorCode::None, Some(state)) => IsrAnswer::Accepted(state),
@@ -160,7 +173,11 @@ mod tests {
 
     #[test]
     fn answers_are_told_apart() {
-        let state = IsrState { leader_epoch: 3, partition_epoch: 9, isr: vec![1, 2] };
+        let state = IsrState {
+            leader_epoch: LeaderEpoch(3),
+            partition_epoch: PartitionEpoch(9),
+            isr: vec![BrokerId(1), BrokerId(2)],
+        };
         assert_eq!(answer_of(&altered(0)), IsrAnswer::Accepted(state.clone()));
         assert_eq!(answer_of(&altered(95)), IsrAnswer::Outdated(Some(state)));
         assert_eq!(answer_of(&altered(107)), IsrAnswer::Ineligible);
@@ -172,11 +189,11 @@ mod tests {
         let member = |broker, broker_epoch| ottla_replica::IsrMember { broker, broker_epoch };
         let proposal = IsrProposal {
             id: PartitionId { topic_id: Uuid::from_u128(7), index: 2 },
-            isr: vec![member(1, -1), member(2, 40)],
-            leader_epoch: 3,
-            partition_epoch: 8,
+            isr: vec![member(BrokerId(1), BrokerEpoch::UNKNOWN), member(BrokerId(2), BrokerEpoch(40))],
+            leader_epoch: LeaderEpoch(3),
+            partition_epoch: PartitionEpoch(8),
         };
-        let command = alter_partitions(1, 77, &[proposal]);
+        let command = alter_partitions(BrokerId(1), BrokerEpoch(77), &[proposal]);
         let epochs: Vec<i64> = command.partitions[0].isr.iter().map(|member| member.broker_epoch).collect();
         assert_eq!(epochs, [77, 40]);
     }

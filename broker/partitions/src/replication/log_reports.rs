@@ -57,7 +57,7 @@ async fn tell(manager: &ReplicaManager, client: &ControllerClient, part: &[Parti
     }
     let broker_id = manager.shared().options.broker_id;
     let broker_epoch = manager.shared().grant.broker_epoch();
-    let command = proto::ReportLogs { broker_id, broker_epoch, logs };
+    let command = proto::ReportLogs { broker_id: broker_id.0, broker_epoch, logs };
     let Err(error) = client.submit(command, ControllerClient::PATIENCE).await else { return true };
     tracing::debug!(%error, "cannot send the report on this broker's logs to the controller");
     // A controller of an older version does not need the report.

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_ids::{BrokerId, LeaderEpoch};
 use ottla_replica::Input;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{FetchRequest, fetch_request};
@@ -27,7 +28,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// Partitions that a broker is asked about, with the epoch in which this one leads them.
-type Questions = BTreeMap<PartitionId, i32>;
+type Questions = BTreeMap<PartitionId, LeaderEpoch>;
 
 /// Asks until cancelled.
 pub async fn run(manager: Arc<ReplicaManager>, stop: CancellationToken) {
@@ -46,15 +47,18 @@ async fn ask_all(manager: &Arc<ReplicaManager>) {
             running.spawn(async move {
                 let asking = ask(&manager, broker, questions);
                 if let Ok(Err(error)) = tokio::time::timeout(PATIENCE, asking).await {
-                    tracing::debug!(broker, %error, "cannot query a broker that previously led partitions");
+                    tracing::debug!(broker = broker.0, %error, "cannot query a broker that previously led partitions");
                 }
             });
         }
     }
 }
 
-fn by_broker(manager: &ReplicaManager, asked: impl Iterator<Item = PartitionId>) -> BTreeMap<i32, Questions> {
-    let mut questions: BTreeMap<i32, Questions> = BTreeMap::new();
+fn by_broker(
+    manager: &ReplicaManager,
+    asked: impl Iterator<Item = PartitionId>,
+) -> BTreeMap<BrokerId, Questions> {
+    let mut questions: BTreeMap<BrokerId, Questions> = BTreeMap::new();
     for id in asked {
         let Some(partition) = manager.by_id(id) else { continue };
         let (leader_epoch, brokers) = partition.predecessors();
@@ -66,7 +70,7 @@ fn by_broker(manager: &ReplicaManager, asked: impl Iterator<Item = PartitionId>)
 }
 
 /// Asks one broker until it knows of all of them.
-async fn ask(manager: &ReplicaManager, broker: i32, mut questions: Questions) -> Result<(), PeerError> {
+async fn ask(manager: &ReplicaManager, broker: BrokerId, mut questions: Questions) -> Result<(), PeerError> {
     let Some((host, port)) = manager.broker_endpoint(broker) else { return Ok(()) };
     let options = &manager.shared().options;
     let client_id = format!("broker-{}-successor", options.broker_id);
@@ -106,13 +110,13 @@ fn knows(error: ErrorCode) -> bool {
 fn request(manager: &ReplicaManager, questions: &Questions) -> FetchRequest {
     let shared = manager.shared();
     let mut request = FetchRequest { session_id: 0, session_epoch: -1, ..FetchRequest::default() };
-    request.replica_state.replica_id = shared.options.broker_id;
+    request.replica_state.replica_id = shared.options.broker_id.0;
     request.replica_state.replica_epoch = shared.grant.broker_epoch();
     // Sorted by topic: the partitions of one share its entry.
     for (id, leader_epoch) in questions {
         let partition = fetch_request::Partition {
             partition: id.index,
-            current_leader_epoch: *leader_epoch,
+            current_leader_epoch: leader_epoch.0,
             last_fetched_epoch: -1,
             ..Default::default()
         };

@@ -137,6 +137,7 @@ impl FollowerSession {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ottla_ids::LeaderEpoch;
     use uuid::Uuid;
 
     fn id(index: i32) -> PartitionId {
@@ -144,7 +145,12 @@ mod tests {
     }
 
     fn at(offset: i64) -> FetchPosition {
-        FetchPosition { offset, log_start_offset: 0, last_fetched_epoch: -1, leader_epoch: 3 }
+        FetchPosition {
+            offset,
+            log_start_offset: 0,
+            last_fetched_epoch: LeaderEpoch::UNKNOWN,
+            leader_epoch: LeaderEpoch(3),
+        }
     }
 
     #[test]
@@ -181,7 +187,9 @@ mod tests {
         assert!(!is_urgent(|session| session.drop(id(0))));
         assert!(is_urgent(|session| session.want(id(1), at(0))));
         assert!(is_urgent(|session| session.want(id(0), at(3))));
-        assert!(is_urgent(|session| session.want(id(0), FetchPosition { leader_epoch: 4, ..at(9) })));
+        assert!(is_urgent(
+            |session| session.want(id(0), FetchPosition { leader_epoch: LeaderEpoch(4), ..at(9) })
+        ));
     }
 
     #[test]
@@ -219,7 +227,7 @@ mod tests {
         session.next_request();
         session.answered(77);
         session.next_request();
-        session.want(id(1), FetchPosition { leader_epoch: 4, ..at(0) });
+        session.want(id(1), FetchPosition { leader_epoch: LeaderEpoch(4), ..at(0) });
         session.next_request();
         session.answered(77);
         assert!(session.is_answered(id(0)));

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch};
 use ottla_link::{Clock, Grant};
 use ottla_replica::fetch_session::{PartitionKey, PartitionRequest, TopicKey};
 use ottla_security::Principal;
@@ -51,7 +52,7 @@ impl Broker {
         let grant = Arc::new(Grant::new());
         grant.renew_lease(u64::MAX);
         grant.set_broker_epoch(i64::from(id) * 10);
-        let mut options = ReplicaOptions::new(id, vec![dir.path().to_owned()]);
+        let mut options = ReplicaOptions::new(BrokerId(id), vec![dir.path().to_owned()]);
         change(&mut options);
         let manager = ReplicaManager::open(options, Arc::new(properties), grant).unwrap();
         Self { manager, sessions: Arc::new(FetchSessions::new(100)), _dir: dir }
@@ -114,8 +115,8 @@ async fn fetch(broker: &Broker, request: FetchRequest) -> FetchResponse {
         bytes_max: usize::try_from(request.max_bytes).unwrap(),
         isolation: Isolation::ReadUncommitted,
         replica: Some(FetchingReplica {
-            broker_id: request.replica_state.replica_id,
-            broker_epoch: request.replica_state.replica_epoch,
+            broker_id: BrokerId(request.replica_state.replica_id),
+            broker_epoch: BrokerEpoch(request.replica_state.replica_epoch),
         }),
         allow_follower: false,
         rack: String::new(),
@@ -137,8 +138,8 @@ async fn fetch(broker: &Broker, request: FetchRequest) -> FetchResponse {
                 PartitionRequest {
                     fetch_offset: partition.fetch_offset,
                     bytes_max: partition.partition_max_bytes,
-                    current_leader_epoch: partition.current_leader_epoch,
-                    last_fetched_epoch: partition.last_fetched_epoch,
+                    current_leader_epoch: LeaderEpoch(partition.current_leader_epoch),
+                    last_fetched_epoch: LeaderEpoch(partition.last_fetched_epoch),
                     log_start_offset: partition.log_start_offset,
                     high_watermark: partition.high_watermark,
                 },
@@ -156,7 +157,7 @@ async fn fetch(broker: &Broker, request: FetchRequest) -> FetchResponse {
     };
     for (key, result) in answer.partitions {
         let TopicKey::Id(id) = key.topic else { panic!("a follower names topics by id") };
-        let (epoch, end_offset) = result.diverging.unwrap_or((-1, -1));
+        let (epoch, end_offset) = result.diverging.unwrap_or((LeaderEpoch::UNKNOWN, -1));
         response.responses.push(fetch_response::Response {
             topic_id: Uuid::from_u128(id),
             partitions: vec![fetch_response::Partition {
@@ -166,7 +167,7 @@ async fn fetch(broker: &Broker, request: FetchRequest) -> FetchResponse {
                 last_stable_offset: result.last_stable_offset,
                 log_start_offset: result.log_start_offset,
                 records: result.slice.map(|slice| Records::Bytes(slice.to_bytes().unwrap())),
-                diverging_epoch: fetch_response::DivergingEpoch { epoch, end_offset },
+                diverging_epoch: fetch_response::DivergingEpoch { epoch: epoch.0, end_offset },
                 ..Default::default()
             }],
             ..Default::default()
@@ -407,8 +408,8 @@ async fn a_waiting_consumer_is_woken_when_the_follower_has_the_record() {
     let asked = PartitionRequest {
         fetch_offset: 0,
         bytes_max: 1 << 20,
-        current_leader_epoch: -1,
-        last_fetched_epoch: -1,
+        current_leader_epoch: LeaderEpoch::UNKNOWN,
+        last_fetched_epoch: LeaderEpoch::UNKNOWN,
         log_start_offset: -1,
         high_watermark: -1,
     };
@@ -463,8 +464,8 @@ async fn a_followers_session_outlives_its_last_partition() {
     let asked = PartitionRequest {
         fetch_offset: 0,
         bytes_max: 1 << 20,
-        current_leader_epoch: -1,
-        last_fetched_epoch: -1,
+        current_leader_epoch: LeaderEpoch::UNKNOWN,
+        last_fetched_epoch: LeaderEpoch::UNKNOWN,
         log_start_offset: 0,
         high_watermark: -1,
     };
@@ -473,7 +474,7 @@ async fn a_followers_session_outlives_its_last_partition() {
         bytes_min: 1,
         bytes_max: 1 << 20,
         isolation: Isolation::ReadUncommitted,
-        replica: Some(FetchingReplica { broker_id: 9, broker_epoch: 1 }),
+        replica: Some(FetchingReplica { broker_id: BrokerId(9), broker_epoch: BrokerEpoch(1) }),
         allow_follower: false,
         rack: String::new(),
         listener: String::new(),

@@ -13,6 +13,7 @@ pub mod unreachable;
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use ottla_ids::{BrokerId, LeaderEpoch, PartitionEpoch};
 use ottla_link::{Counter, Grant, Times};
 use ottla_replica::IsrMember;
 use parking_lot::Mutex;
@@ -42,9 +43,9 @@ pub struct IsrProposal {
     /// The members; the own epoch is -1.
     pub isr: Vec<IsrMember>,
     /// Of the state that it changes.
-    pub leader_epoch: i32,
+    pub leader_epoch: LeaderEpoch,
     /// Of the state that it changes.
-    pub partition_epoch: i32,
+    pub partition_epoch: PartitionEpoch,
 }
 
 /// Whom a partition follows from now on.
@@ -53,9 +54,9 @@ pub struct Following {
     /// The partition.
     pub id: PartitionId,
     /// The leader; -1: nobody.
-    pub leader: i32,
+    pub leader: BrokerId,
     /// The epoch to fetch under.
-    pub leader_epoch: i32,
+    pub leader_epoch: LeaderEpoch,
 }
 
 /// Work of partitions for one background task: at most one item a partition, the latest; one wake-up for many.
@@ -156,7 +157,7 @@ pub struct ReplicaShared {
     /// To `replication::predecessors`.
     pub predecessors: WorkQueue<()>,
     /// Other brokers that may have a lease, as of the last image.
-    pub others: Mutex<Arc<[i32]>>,
+    pub others: Mutex<Arc<[BrokerId]>>,
     /// To the moves between log directories.
     pub move_queue: WorkQueue<()>,
     /// Partitions whose log could not go on, and may when it is opened again: the log's end.

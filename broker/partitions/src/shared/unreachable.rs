@@ -15,6 +15,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ottla_ids::BrokerId;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -42,9 +43,9 @@ const DYING_MAX: Duration = Duration::from_millis(60);
 #[derive(Debug, Default)]
 pub struct Unreachable {
     /// Broker -> when its connection broke.
-    since: Mutex<BTreeMap<i32, Instant>>,
+    since: Mutex<BTreeMap<BrokerId, Instant>>,
     /// One dial of a broker at a time; who comes meanwhile waits for what it tells.
-    dialled: Mutex<BTreeMap<i32, Arc<tokio::sync::Mutex<Dialled>>>>,
+    dialled: Mutex<BTreeMap<BrokerId, Arc<tokio::sync::Mutex<Dialled>>>>,
 }
 
 /// What dials of a broker have told.
@@ -57,23 +58,23 @@ struct Dialled {
 
 impl Unreachable {
     /// A connection to a leader broke: the first failure of a row, not each attempt to connect again.
-    pub fn broke(&self, broker: i32) {
+    pub fn broke(&self, broker: BrokerId) {
         self.since.lock().insert(broker, Instant::now());
     }
 
     /// A leader has answered.
-    pub fn answered(&self, broker: i32) {
+    pub fn answered(&self, broker: BrokerId) {
         self.since.lock().remove(&broker);
     }
 
     /// Brokers that clients should not be sent to now. Mostly empty.
-    pub fn now(&self) -> Vec<i32> {
+    pub fn now(&self) -> Vec<BrokerId> {
         let since = self.since.lock();
         since.iter().filter(|(_, since)| since.elapsed() < DOUBT).map(|(broker, _)| *broker).collect()
     }
 
     /// Its port accepts: unless it may be dying this very moment, its broken connection was a false alarm.
-    fn accepted(&self, broker: i32, dialled_at: Instant) {
+    fn accepted(&self, broker: BrokerId, dialled_at: Instant) {
         let mut since = self.since.lock();
         if since.get(&broker).is_some_and(|since| dialled_at.duration_since(*since) >= DYING_MAX) {
             since.remove(&broker);
@@ -81,7 +82,7 @@ impl Unreachable {
     }
 
     /// Finds out whether a broker's process lives, by its address. Returns when that is known, or cannot be found out soon.
-    pub async fn dial(&self, broker: i32, address: &str) {
+    pub async fn dial(&self, broker: BrokerId, address: &str) {
         let slot = Arc::clone(self.dialled.lock().entry(broker).or_default());
         let mut dialled = slot.lock().await;
         if dialled.last.is_some_and(|at| at.elapsed() < DIALS_APART) {
@@ -135,11 +136,11 @@ mod tests {
     fn a_leader_is_in_doubt_from_the_break_until_it_answers_or_a_moment_has_passed() {
         let unreachable = Unreachable::default();
         assert!(unreachable.now().is_empty());
-        unreachable.broke(3);
-        assert_eq!(unreachable.now(), [3]);
-        unreachable.answered(3);
+        unreachable.broke(BrokerId(3));
+        assert_eq!(unreachable.now(), [BrokerId(3)]);
+        unreachable.answered(BrokerId(3));
         assert!(unreachable.now().is_empty());
-        unreachable.since.lock().insert(2, Instant::now().checked_sub(DOUBT).unwrap());
+        unreachable.since.lock().insert(BrokerId(2), Instant::now().checked_sub(DOUBT).unwrap());
         assert!(unreachable.now().is_empty());
     }
 
@@ -148,15 +149,15 @@ mod tests {
         let unreachable = Unreachable::default();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        unreachable.dial(1, &address).await;
+        unreachable.dial(BrokerId(1), &address).await;
         assert!(unreachable.now().is_empty());
         drop(listener);
         // The answer of a moment ago is good enough, or every client would have the leader dialled.
-        unreachable.dial(1, &address).await;
+        unreachable.dial(BrokerId(1), &address).await;
         assert!(unreachable.now().is_empty());
         tokio::time::sleep(DIALS_APART).await;
-        unreachable.dial(1, &address).await;
-        assert_eq!(unreachable.now(), [1]);
+        unreachable.dial(BrokerId(1), &address).await;
+        assert_eq!(unreachable.now(), [BrokerId(1)]);
     }
 
     /// A connection that broke is no proof: when the process still accepts, clients are sent there as before.
@@ -165,11 +166,11 @@ mod tests {
         let unreachable = Unreachable::default();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        unreachable.broke(1);
-        unreachable.dial(1, &address).await;
-        assert_eq!(unreachable.now(), [1], "it may be closing one socket after another");
+        unreachable.broke(BrokerId(1));
+        unreachable.dial(BrokerId(1), &address).await;
+        assert_eq!(unreachable.now(), [BrokerId(1)], "it may be closing one socket after another");
         tokio::time::sleep(DYING_MAX).await;
-        unreachable.dial(1, &address).await;
+        unreachable.dial(BrokerId(1), &address).await;
         assert!(unreachable.now().is_empty());
     }
 
@@ -179,9 +180,9 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let dying = tokio::spawn(async move { drop(listener.accept().await) });
-        unreachable.dial(1, &address).await;
+        unreachable.dial(BrokerId(1), &address).await;
         dying.await.unwrap();
-        assert_eq!(unreachable.now(), [1]);
+        assert_eq!(unreachable.now(), [BrokerId(1)]);
     }
 
     #[tokio::test]
@@ -190,7 +191,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         drop(listener);
-        unreachable.dial(1, &address).await;
+        unreachable.dial(BrokerId(1), &address).await;
         assert!(unreachable.now().is_empty());
     }
 
@@ -199,20 +200,20 @@ mod tests {
         let unreachable = Arc::new(Unreachable::default());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        unreachable.dial(4, &address).await;
+        unreachable.dial(BrokerId(4), &address).await;
         drop(listener);
         tokio::time::sleep(DIALS_APART).await;
         let asked: Vec<_> = (0..20)
             .map(|_| {
                 let (unreachable, address) = (Arc::clone(&unreachable), address.clone());
                 tokio::spawn(async move {
-                    unreachable.dial(4, &address).await;
+                    unreachable.dial(BrokerId(4), &address).await;
                     unreachable.now()
                 })
             })
             .collect();
         for asked in asked {
-            assert_eq!(asked.await.unwrap(), [4]);
+            assert_eq!(asked.await.unwrap(), [BrokerId(4)]);
         }
     }
 

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use ottla_ids::{BrokerId, LeaderEpoch};
 use ottla_link::{Clock, Grant};
 use ottla_metadata::image::MetadataImage;
 use ottla_replica::follower::EpochEnd;
@@ -25,7 +26,7 @@ fn batch() -> Bytes {
 fn start(directory: &Path, properties: &[(&str, &str)]) -> Arc<ReplicaManager> {
     let grant = Arc::new(Grant::new());
     grant.renew_lease(u64::MAX);
-    let options = ReplicaOptions::new(1, vec![directory.to_owned()]);
+    let options = ReplicaOptions::new(BrokerId(1), vec![directory.to_owned()]);
     let properties = properties
         .iter()
         .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
@@ -180,9 +181,9 @@ fn a_follower_tells_its_log_end_only_to_tools_that_inspect_replicas() {
     let latest = crate::OffsetQuery::Latest;
     let inspect =
         |epoch| follower.reader().search_offset(OffsetSearch::of_replica(latest, epoch), &mut || {});
-    assert_eq!(inspect(-1).unwrap().offset, 1);
-    assert!(inspect(5).is_err());
-    assert!(follower.reader().list_offset(latest, None, -1).is_err());
+    assert_eq!(inspect(LeaderEpoch::UNKNOWN).unwrap().offset, 1);
+    assert!(inspect(LeaderEpoch(5)).is_err());
+    assert!(follower.reader().list_offset(latest, None, LeaderEpoch::UNKNOWN).is_err());
 }
 
 /// A replaced disk, and one that lost its last writes: the controllers must know before they let this replica lead.
@@ -256,7 +257,12 @@ fn what_was_appended_before_flush_messages_was_set_is_synced() {
     partition.as_leader().append(batch(), 1, Clock::wall_ms()).unwrap();
     assert!(partition.log_dir().sync_queue.take_now().is_empty());
     let every_record = BTreeMap::from([("log.flush.interval.messages".to_owned(), "1".to_owned())]);
-    partition.set_rules(&Arc::new(rules::Rules::of(&MetadataImage::default(), &every_record, 1, TOPIC)));
+    partition.set_rules(&Arc::new(rules::Rules::of(
+        &MetadataImage::default(),
+        &every_record,
+        BrokerId(1),
+        TOPIC,
+    )));
     assert_eq!(partition.log_dir().sync_queue.take_now().len(), 1);
 }
 
@@ -349,7 +355,7 @@ fn damage_below_the_recovery_point_is_replicated_again_when_others_have_it() {
     damaged_below_the_recovery_point(directory.path());
     let manager = start(directory.path(), &[]);
     let partition = led(&manager, &[2], 2, 6);
-    assert_eq!(partition.as_follower(6).fetch_position().unwrap().offset, 0);
+    assert_eq!(partition.as_follower(LeaderEpoch(6)).fetch_position().unwrap().offset, 0);
 }
 
 /// I29: the replica need not restart if the others get in sync only later.
@@ -360,7 +366,7 @@ fn damage_below_the_recovery_point_is_replicated_again_once_others_have_it() {
     let manager = start(directory.path(), &[]);
     assert!(led(&manager, &[1], -1, 6).view().is_offline);
     let partition = led(&manager, &[2], 2, 7);
-    assert_eq!(partition.as_follower(7).fetch_position().unwrap().offset, 0);
+    assert_eq!(partition.as_follower(LeaderEpoch(7)).fetch_position().unwrap().offset, 0);
     assert_eq!(partition.absence(), None);
 }
 
@@ -405,7 +411,8 @@ fn ended_transactions_are_stable_after_a_crash() {
         let mut state = partition.lock();
         let log = state.log.as_mut().unwrap();
         for records in [data.finish().unwrap(), marker] {
-            log.append_as_leader(&mut BytesMut::from(&records[..]), 5, Clock::wall_ms()).unwrap();
+            log.append_as_leader(&mut BytesMut::from(&records[..]), LeaderEpoch(5), Clock::wall_ms())
+                .unwrap();
         }
     }
     partition.report(ottla_replica::Input::Appended { log_end: 2 });
@@ -638,12 +645,12 @@ fn a_follower_that_may_be_back_in_a_moment_is_not_lost() {
     let partition = led(&manager, &[1, 2], 2, 5);
     let mut next = batch().to_vec();
     next[7] = 1; // Its offset.
-    partition.as_follower(5).append(&batch(), 0, 0).unwrap();
+    partition.as_follower(LeaderEpoch(5)).append(&batch(), 0, 0).unwrap();
     let data = directory.path().join(format!("{TOPIC}-0/00000000000000000000.log"));
     partition.maintenance().rest_if_idle();
     partition.maintenance().rest_if_idle();
     std::fs::remove_file(&data).unwrap();
-    partition.as_follower(5).append(&next.into(), 0, 0).unwrap_err();
+    partition.as_follower(LeaderEpoch(5)).append(&next.into(), 0, 0).unwrap_err();
     assert!(partition.lock().log.is_none() && partition.absence().is_none());
 }
 
@@ -678,7 +685,10 @@ fn what_is_appended_after_a_truncation_is_new_to_the_compaction_after_a_restart_
     let manager = start(directory.path(), &[]);
     let partition = led(&manager, &[2], 2, 6);
     for (cut_at, first_dirty) in [(5, 4), (2, 2)] {
-        partition.as_follower(6).truncate_to_leader(EpochEnd { epoch: 5, end_offset: cut_at }).unwrap();
+        partition
+            .as_follower(LeaderEpoch(6))
+            .truncate_to_leader(EpochEnd { epoch: LeaderEpoch(5), end_offset: cut_at })
+            .unwrap();
         manager.checkpointer().lower_cleaner_offsets();
         let offsets = ottla_log::directory::read_checkpoint(&path).unwrap();
         assert_eq!(offsets[&(TOPIC.to_owned(), 0)], first_dirty);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
 use ottla_link::{Clock, Grant};
 use ottla_metadata::image::{LogIndex, MetadataDelta, MetadataImage};
 use ottla_metadata::internal_topics::CONSUMER_OFFSETS;
@@ -36,7 +37,7 @@ impl Node {
         let dir = tempfile::tempdir().unwrap();
         let grant = Arc::new(Grant::new());
         grant.renew_lease(u64::MAX);
-        let options = ReplicaOptions::new(1, vec![dir.path().to_owned()]);
+        let options = ReplicaOptions::new(BrokerId(1), vec![dir.path().to_owned()]);
         let manager = ReplicaManager::open(options, Arc::new(BTreeMap::new()), Arc::clone(&grant)).unwrap();
         manager.apply_image(first, None);
         Self { manager, grant, _dir: dir }
@@ -157,11 +158,11 @@ fn a_replica_that_is_taking_over_accepts_a_write() {
     builder.add(0, None, Some(b"value"), &[]).unwrap();
     let batch = builder.finish().unwrap();
     let assignment = Assignment {
-        leader: 1,
-        leader_epoch: 6,
-        partition_epoch: 1,
-        replicas: vec![1, 2],
-        isr: vec![1],
+        leader: BrokerId(1),
+        leader_epoch: LeaderEpoch(6),
+        partition_epoch: PartitionEpoch(1),
+        replicas: vec![BrokerId(1), BrokerId(2)],
+        isr: vec![BrokerId(1)],
         log_start: 0,
         log_end: 0,
         synced_end: 0,
@@ -214,7 +215,7 @@ fn an_image_with_many_new_replicas_leaves_those_of_large_topics_for_later() {
     assert_eq!(counts(), [AT_ONCE_MAX - 3, 0, 3, 0]);
     let find = |replica| node.manager.find(&TopicKey::Id(20), 0, replica).map(|replica| replica.is_leader());
     assert_eq!(find(None), Err(ErrorCode::NotLeaderOrFollower));
-    let successor = FetchingReplica { broker_id: 2, broker_epoch: 20 };
+    let successor = FetchingReplica { broker_id: BrokerId(2), broker_epoch: BrokerEpoch(20) };
     assert_eq!(find(Some(successor)), Err(ErrorCode::UnknownLeaderEpoch), "it may lead yet");
 
     let other_leader = PartitionRecord { topic_id: id_bytes(20), ..partition_record(2, (1, 1), &[1, 2]) };
@@ -288,8 +289,9 @@ fn a_search_by_time_can_pause_inside_a_partition() {
         assert!(partition.try_lock().is_some());
         pauses += 1;
     };
-    let found =
-        partition.reader().search_offset(OffsetSearch::new(OffsetQuery::AtOrAfter(6), None, -1), &mut pause);
+    let found = partition
+        .reader()
+        .search_offset(OffsetSearch::new(OffsetQuery::AtOrAfter(6), None, LeaderEpoch::UNKNOWN), &mut pause);
     assert_eq!((found.unwrap().offset, pauses), (BATCHES, 2));
 }
 
@@ -322,7 +324,7 @@ impl tracing::Subscriber for CleanupWarnings {
 #[test]
 fn a_broker_that_starts_without_cleanup_warns_once() {
     let dir = tempfile::tempdir().unwrap();
-    let options = ReplicaOptions::new(1, vec![dir.path().to_owned()]);
+    let options = ReplicaOptions::new(BrokerId(1), vec![dir.path().to_owned()]);
     let properties = BTreeMap::from([("ottla.cleanup.enable".to_owned(), "false".to_owned())]);
     let manager = ReplicaManager::open(options, Arc::new(properties), Arc::new(Grant::new())).unwrap();
     let (warnings, empty) = (Arc::new(CleanupWarnings::default()), manager.image());

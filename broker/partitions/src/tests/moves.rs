@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch};
 use ottla_link::{Clock, Grant};
 use ottla_test_images::{TOPIC, image};
 use ottla_wire::error_code::ErrorCode;
@@ -28,7 +29,7 @@ fn open(dir: tempfile::TempDir) -> Node {
     }
     let grant = Arc::new(Grant::new());
     grant.renew_lease(u64::MAX);
-    let options = ReplicaOptions::new(1, paths.clone());
+    let options = ReplicaOptions::new(BrokerId(1), paths.clone());
     let manager = ReplicaManager::open(options, Arc::new(BTreeMap::new()), grant).unwrap();
     manager.apply_image(&image(1, 1, 1, (5, 0), &[1]), None);
     Node { manager, paths, dir }
@@ -73,14 +74,14 @@ fn read(offset: i64) -> FetchPartition {
     FetchPartition {
         offset,
         bytes_max: 64 << 20,
-        current_leader_epoch: 5,
-        last_fetched_epoch: -1,
+        current_leader_epoch: LeaderEpoch(5),
+        last_fetched_epoch: LeaderEpoch::UNKNOWN,
         log_start_offset: -1,
         isolation: Isolation::ReadUncommitted,
         replica: None,
         is_eligible: true,
         allow_follower: false,
-        preferred_read_replica: -1,
+        preferred_read_replica: BrokerId::NONE,
         at_least_one_batch: true,
     }
 }
@@ -209,7 +210,7 @@ fn a_disk_that_is_back_does_not_take_the_place_of_the_replica_in_service() {
     let place = other.join(format!("{TOPIC}-0"));
     let id = uuid::Uuid::from_u128(7);
     let mut newer = ottla_log::Log::create(&place, id, ottla_log::LogConfig::default(), 0).unwrap();
-    newer.append_as_leader(&mut bytes::BytesMut::from(&batch(b"after")[..]), 9, 0).unwrap();
+    newer.append_as_leader(&mut bytes::BytesMut::from(&batch(b"after")[..]), LeaderEpoch(9), 0).unwrap();
     newer.close().unwrap();
     let node = open_again(node);
     assert_eq!((node.partition().log_dir().path(), node.partition().view().log_end_offset), (&*other, 1));
@@ -253,7 +254,7 @@ fn claimed_directories_are_as_they_were() {
         files.map(|path| (path.clone(), std::fs::read(&path).unwrap())).collect::<BTreeMap<_, _>>()
     };
     let before: Vec<_> = paths.iter().map(read).collect();
-    let options = ReplicaOptions::new(1, paths.clone());
+    let options = ReplicaOptions::new(BrokerId(1), paths.clone());
     let claimed = directories::Directories::claim(&options, &BTreeMap::new()).unwrap();
     assert_eq!(paths.iter().map(read).collect::<Vec<_>>(), before);
     let grant = Arc::new(Grant::new());
@@ -340,7 +341,8 @@ fn a_replica_of_a_directory_that_cannot_be_opened_is_not_made_anew() {
     let grant = Arc::new(Grant::new());
     grant.renew_lease(u64::MAX);
     let manager =
-        ReplicaManager::open(ReplicaOptions::new(1, paths), Arc::new(BTreeMap::new()), grant).unwrap();
+        ReplicaManager::open(ReplicaOptions::new(BrokerId(1), paths), Arc::new(BTreeMap::new()), grant)
+            .unwrap();
     assert!(manager.directories().is_missing(id) && !manager.directories().ids().contains(&id));
     assert!(
         !manager.directories().is_missing(uuid::Uuid::nil()),
@@ -356,7 +358,7 @@ fn a_follower_that_catches_up_is_held_back_and_one_in_sync_is_not() {
     for _ in 0..20 {
         partition.as_leader().append(batch(&[1; 1_000]), 1, Clock::wall_ms()).unwrap();
     }
-    let follower = FetchingReplica { broker_id: 2, broker_epoch: 20 };
+    let follower = FetchingReplica { broker_id: BrokerId(2), broker_epoch: BrokerEpoch(20) };
     let fetch =
         |offset| partition.reader().fetch(&FetchPartition { replica: Some(follower), ..read(offset) });
     let whole = fetch(0).slice.unwrap().length;
@@ -380,14 +382,21 @@ fn a_consumer_is_sent_to_the_follower_that_is_near_and_in_sync() {
     let partition = node.partition();
     node.manager.apply_image(&image(1, 1, 1, (5, 1), &[1, 2]), None);
     partition.as_leader().append(batch(b"x"), 1, Clock::wall_ms()).unwrap();
-    assert_eq!(partition.reader().nearest_follower(0, |_| true), -1, "nothing is known of the follower");
-    let follower = FetchingReplica { broker_id: 2, broker_epoch: 20 };
+    assert_eq!(
+        partition.reader().nearest_follower(0, |_| true),
+        BrokerId::NONE,
+        "nothing is known of the follower"
+    );
+    let follower = FetchingReplica { broker_id: BrokerId(2), broker_epoch: BrokerEpoch(20) };
     partition.reader().fetch(&FetchPartition { replica: Some(follower), log_start_offset: 0, ..read(1) });
-    assert_eq!(partition.reader().nearest_follower(1, |broker| broker == 2), 2);
-    assert_eq!(partition.reader().nearest_follower(1, |broker| broker == 3), -1);
-    assert_eq!(partition.reader().nearest_follower(2, |_| true), -1, "it has not got so far");
-    let sent = partition.reader().fetch(&FetchPartition { preferred_read_replica: 2, ..read(0) });
-    assert_eq!((sent.error, sent.preferred_read_replica, sent.slice.is_none()), (ErrorCode::None, 2, true));
+    assert_eq!(partition.reader().nearest_follower(1, |broker| broker == BrokerId(2)), BrokerId(2));
+    assert_eq!(partition.reader().nearest_follower(1, |broker| broker == BrokerId(3)), BrokerId::NONE);
+    assert_eq!(partition.reader().nearest_follower(2, |_| true), BrokerId::NONE, "it has not got so far");
+    let sent = partition.reader().fetch(&FetchPartition { preferred_read_replica: BrokerId(2), ..read(0) });
+    assert_eq!(
+        (sent.error, sent.preferred_read_replica, sent.slice.is_none()),
+        (ErrorCode::None, BrokerId(2), true)
+    );
 }
 
 #[test]
@@ -404,7 +413,7 @@ fn only_own_directories_are_cordoned_and_a_star_stands_alone() {
     // Nor at the start.
     drop(node.manager);
     let properties = BTreeMap::from([("cordoned.log.dirs".to_owned(), "/no/such".to_owned())]);
-    let options = ReplicaOptions::new(1, node.paths.clone());
+    let options = ReplicaOptions::new(BrokerId(1), node.paths.clone());
     let opened = ReplicaManager::open(options, Arc::new(properties), Arc::new(Grant::new()));
     assert!(matches!(opened, Err(directories::OpenError::Cordoned(_))));
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch};
 use ottla_link::{Clock, Grant};
 use ottla_metadata::image::LogIndex;
 use ottla_proto::metadata::metadata_record::Record;
@@ -30,7 +31,7 @@ fn node(isr: &[i32]) -> Node {
     let dir = tempfile::tempdir().unwrap();
     let grant = Arc::new(Grant::new());
     grant.renew_lease(u64::MAX);
-    let options = ReplicaOptions::new(1, vec![dir.path().to_owned()]);
+    let options = ReplicaOptions::new(BrokerId(1), vec![dir.path().to_owned()]);
     let manager = ReplicaManager::open(options, Arc::new(BTreeMap::new()), Arc::clone(&grant)).unwrap();
     manager.apply_image(&image(1, 2, 1, (5, 0), isr), None);
     Node { manager, sessions: FetchSessions::new(10), grant, _dir: dir }
@@ -86,8 +87,8 @@ fn at(fetch_offset: i64) -> PartitionRequest {
     PartitionRequest {
         fetch_offset,
         bytes_max: 1 << 20,
-        current_leader_epoch: -1,
-        last_fetched_epoch: -1,
+        current_leader_epoch: LeaderEpoch::UNKNOWN,
+        last_fetched_epoch: LeaderEpoch::UNKNOWN,
         log_start_offset: -1,
         high_watermark: -1,
     }
@@ -97,14 +98,14 @@ fn read(offset: i64, current_leader_epoch: i32) -> FetchPartition {
     FetchPartition {
         offset,
         bytes_max: 1 << 20,
-        current_leader_epoch,
-        last_fetched_epoch: -1,
+        current_leader_epoch: LeaderEpoch(current_leader_epoch),
+        last_fetched_epoch: LeaderEpoch::UNKNOWN,
         log_start_offset: -1,
         isolation: Isolation::ReadUncommitted,
         replica: None,
         is_eligible: false,
         allow_follower: false,
-        preferred_read_replica: -1,
+        preferred_read_replica: BrokerId::NONE,
         at_least_one_batch: true,
     }
 }
@@ -119,7 +120,7 @@ fn an_opened_log_directory_is_for_its_user_alone() {
     use std::os::unix::fs::PermissionsExt;
     let dir = tempfile::tempdir().unwrap();
     std::fs::set_permissions(dir.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
-    let options = ReplicaOptions::new(1, vec![dir.path().to_owned()]);
+    let options = ReplicaOptions::new(BrokerId(1), vec![dir.path().to_owned()]);
     ReplicaManager::open(options, Arc::new(BTreeMap::new()), Arc::new(Grant::new())).unwrap();
     assert_eq!(std::fs::metadata(dir.path()).unwrap().permissions().mode() & 0o777, 0o700);
 }
@@ -128,7 +129,7 @@ fn an_opened_log_directory_is_for_its_user_alone() {
 fn alone_in_the_isr_an_append_is_committed_and_read_at_once() {
     let node = node(&[1]);
     let appended = node.produce(0);
-    assert_eq!((appended.base_offset, appended.last_offset, appended.leader_epoch), (0, 0, 5));
+    assert_eq!((appended.base_offset, appended.last_offset, appended.leader_epoch), (0, 0, LeaderEpoch(5)));
     assert_eq!(node.partition(0).as_leader().await_ack(&appended, &Waiter::new(1)), AckState::Done);
     let result = node.partition(0).reader().fetch(&read(0, 5));
     assert_eq!((result.error, result.high_watermark), (ErrorCode::None, 1));
@@ -139,7 +140,7 @@ fn alone_in_the_isr_an_append_is_committed_and_read_at_once() {
 #[tokio::test]
 async fn who_has_no_replica_names_the_leader() {
     let dir = tempfile::tempdir().unwrap();
-    let options = ReplicaOptions::new(3, vec![dir.path().to_owned()]);
+    let options = ReplicaOptions::new(BrokerId(3), vec![dir.path().to_owned()]);
     let manager = ReplicaManager::open(options, Arc::new(BTreeMap::new()), Arc::new(Grant::new())).unwrap();
     manager.apply_image(&image(1, 2, 1, (5, 0), &[1, 2]), None);
     let node = Node { manager, sessions: FetchSessions::new(10), grant: Arc::new(Grant::new()), _dir: dir };
@@ -148,11 +149,17 @@ async fn who_has_no_replica_names_the_leader() {
         answer.partitions.iter().map(|(_, result)| (result.error, result.current_leader)).collect();
     assert_eq!(
         told,
-        [(ErrorCode::NotLeaderOrFollower, Some((1, 5))), (ErrorCode::UnknownTopicOrPartition, None)]
+        [
+            (ErrorCode::NotLeaderOrFollower, Some((BrokerId(1), LeaderEpoch(5)))),
+            (ErrorCode::UnknownTopicOrPartition, None)
+        ]
     );
     let topic_id = uuid::Uuid::from_u128(7);
-    assert_eq!(node.manager.leader_of(PartitionId { topic_id, index: 1 }), (1, 5));
-    assert_eq!(node.manager.leader_of(PartitionId { topic_id, index: 2 }), (-1, -1));
+    assert_eq!(node.manager.leader_of(PartitionId { topic_id, index: 1 }), (BrokerId(1), LeaderEpoch(5)));
+    assert_eq!(
+        node.manager.leader_of(PartitionId { topic_id, index: 2 }),
+        (BrokerId::NONE, LeaderEpoch::UNKNOWN)
+    );
 }
 
 /// What waits for its replicas when leadership moves is answered at once, and the next leader is known by then.
@@ -168,7 +175,7 @@ async fn an_acknowledgement_under_way_when_leadership_moves_fails_with_the_next_
         node.partition(0).as_leader().ack_result(&appended),
         AckState::Failed(ErrorCode::NotLeaderOrFollower)
     );
-    assert_eq!(node.manager.leader_of(node.partition(0).id()), (2, 6));
+    assert_eq!(node.manager.leader_of(node.partition(0).id()), (BrokerId(2), LeaderEpoch(6)));
 }
 
 #[test]
@@ -186,9 +193,15 @@ fn a_follower_refuses_and_names_the_leader() {
     let node = node(&[1, 2]);
     node.manager.apply_image(&image(1, 2, 2, (6, 1), &[1, 2]), None);
     let refusal = node.partition(0).as_leader().append(batch(), 1, Clock::wall_ms()).unwrap_err();
-    assert_eq!((refusal.code, refusal.current_leader), (ErrorCode::NotLeaderOrFollower, Some((2, 6))));
+    assert_eq!(
+        (refusal.code, refusal.current_leader),
+        (ErrorCode::NotLeaderOrFollower, Some((BrokerId(2), LeaderEpoch(6))))
+    );
     let result = node.partition(0).reader().fetch(&read(0, -1));
-    assert_eq!((result.error, result.current_leader), (ErrorCode::NotLeaderOrFollower, Some((2, 6))));
+    assert_eq!(
+        (result.error, result.current_leader),
+        (ErrorCode::NotLeaderOrFollower, Some((BrokerId(2), LeaderEpoch(6))))
+    );
     let nearby = FetchPartition { allow_follower: true, ..read(0, 6) };
     assert_eq!(
         node.partition(0).reader().fetch(&nearby).error,
@@ -220,8 +233,8 @@ fn a_coordinator_appends_only_in_its_own_epoch() {
     let node = node(&[1]);
     let append =
         |epoch| node.partition(0).as_leader().append_as_coordinator(batch(), -1, epoch, Clock::wall_ms());
-    assert_eq!(append(4).unwrap_err().code, ErrorCode::NotLeaderOrFollower);
-    assert_eq!(append(5).unwrap().base_offset, 0);
+    assert_eq!(append(LeaderEpoch(4)).unwrap_err().code, ErrorCode::NotLeaderOrFollower);
+    assert_eq!(append(LeaderEpoch(5)).unwrap().base_offset, 0);
 }
 
 #[test]
@@ -232,7 +245,7 @@ fn readers_of_another_epoch_are_fenced() {
     let latest = |epoch| {
         node.partition(0).reader().list_offset(OffsetQuery::Latest, Some(Isolation::ReadUncommitted), epoch)
     };
-    assert_eq!(latest(6), Err(ErrorCode::UnknownLeaderEpoch));
+    assert_eq!(latest(LeaderEpoch(6)), Err(ErrorCode::UnknownLeaderEpoch));
 }
 
 #[test]
@@ -257,13 +270,17 @@ fn a_follower_that_parted_is_told_where() {
     let node = node(&[1, 2]);
     node.produce(0);
     let fetch = |offset, last_fetched_epoch| {
-        let replica = Some(FetchingReplica { broker_id: 2, broker_epoch: 20 });
+        let replica = Some(FetchingReplica { broker_id: BrokerId(2), broker_epoch: BrokerEpoch(20) });
         node.partition(0).reader().fetch(&FetchPartition { last_fetched_epoch, replica, ..read(offset, 5) })
     };
-    assert_eq!(fetch(9, 5).diverging, Some((5, 1)), "longer than the leader in the same epoch");
-    assert_eq!(fetch(1, 5).diverging, None);
-    assert_eq!(fetch(1, 3).error, ErrorCode::OffsetOutOfRange, "no epoch in common: start over");
-    let stranger = Some(FetchingReplica { broker_id: 9, broker_epoch: 20 });
+    assert_eq!(
+        fetch(9, LeaderEpoch(5)).diverging,
+        Some((LeaderEpoch(5), 1)),
+        "longer than the leader in the same epoch"
+    );
+    assert_eq!(fetch(1, LeaderEpoch(5)).diverging, None);
+    assert_eq!(fetch(1, LeaderEpoch(3)).error, ErrorCode::OffsetOutOfRange, "no epoch in common: start over");
+    let stranger = Some(FetchingReplica { broker_id: BrokerId(9), broker_epoch: BrokerEpoch(20) });
     let result = node.partition(0).reader().fetch(&FetchPartition { replica: stranger, ..read(0, 5) });
     assert_eq!(result.error, ErrorCode::UnknownLeaderEpoch);
 }
@@ -272,11 +289,12 @@ fn a_follower_that_parted_is_told_where() {
 fn epochs_that_have_not_been_are_not_known() {
     let node = node(&[1]);
     node.produce(0);
-    let ask = |epoch| node.partition(0).reader().end_offset_for_leader_epoch(epoch, -1).unwrap();
-    assert_eq!(ask(5).map(|end| (end.epoch, end.end_offset)), Some((5, 1)));
-    assert_eq!((ask(6), ask(100), ask(-1)), (None, None, None));
+    let ask =
+        |epoch| node.partition(0).reader().end_offset_for_leader_epoch(epoch, LeaderEpoch::UNKNOWN).unwrap();
+    assert_eq!(ask(LeaderEpoch(5)).map(|end| (end.epoch, end.end_offset)), Some((LeaderEpoch(5), 1)));
+    assert_eq!((ask(LeaderEpoch(6)), ask(LeaderEpoch(100)), ask(LeaderEpoch::UNKNOWN)), (None, None, None));
     // Its records are gone: who has read up to where the next epoch begins reads on there.
-    assert_eq!(ask(3).map(|end| (end.epoch, end.end_offset)), Some((3, 0)));
+    assert_eq!(ask(LeaderEpoch(3)).map(|end| (end.epoch, end.end_offset)), Some((LeaderEpoch(3), 0)));
 }
 
 #[test]
@@ -305,7 +323,7 @@ async fn delete_records_waits_for_the_followers() {
     let partition = node.partition(0);
     node.produce(0);
     let follower = |offset, log_start_offset| FetchPartition {
-        replica: Some(FetchingReplica { broker_id: 2, broker_epoch: 20 }),
+        replica: Some(FetchingReplica { broker_id: BrokerId(2), broker_epoch: BrokerEpoch(20) }),
         is_eligible: true,
         log_start_offset,
         ..read(offset, 5)
@@ -395,7 +413,7 @@ async fn an_answer_has_room_for_all_in_turn() {
 /// Its reader has not moved, so it does not ask again. A follower would never get the records, and leave the ISR.
 #[tokio::test]
 async fn a_session_remembers_a_partition_whose_batch_did_not_fit() {
-    for replica in [None, Some(FetchingReplica { broker_id: 2, broker_epoch: 20 })] {
+    for replica in [None, Some(FetchingReplica { broker_id: BrokerId(2), broker_epoch: BrokerEpoch(20) })] {
         let node = node(&[1]);
         let fetch = |session, asked: &[_]| {
             let request = FetchRequest { bytes_max: batch().len() + 1, replica, ..request(session, asked) };
@@ -453,15 +471,15 @@ fn settings_come_from_the_node_and_the_topic() {
         ("log.flush.interval.messages".to_owned(), "1".to_owned()),
         ("log.message.timestamp.type".to_owned(), "LogAppendTime".to_owned()),
     ]);
-    let rules = crate::rules::Rules::of(&image(1, 1, 1, (0, 0), &[1]), &properties, 1, TOPIC);
-    let options = rules.machine_options(&ReplicaOptions::new(1, Vec::new()));
+    let rules = crate::rules::Rules::of(&image(1, 1, 1, (0, 0), &[1]), &properties, BrokerId(1), TOPIC);
+    let options = rules.machine_options(&ReplicaOptions::new(BrokerId(1), Vec::new()));
     assert_eq!((options.min_insync_replicas, options.synced_only), (2, true));
     assert_eq!(rules.check(batch(), 3, 77, None).unwrap().log_append_time_ms, 77);
     let small = BTreeMap::from([("message.max.bytes".to_owned(), "10".to_owned())]);
-    let rules = crate::rules::Rules::of(&image(1, 1, 1, (0, 0), &[1]), &small, 1, TOPIC);
+    let rules = crate::rules::Rules::of(&image(1, 1, 1, (0, 0), &[1]), &small, BrokerId(1), TOPIC);
     assert_eq!(rules.check(batch(), 3, 77, None).unwrap_err().code, ErrorCode::MessageTooLarge);
     let one_byte = BTreeMap::from([("max.decompressed.message.bytes".to_owned(), "1".to_owned())]);
-    let rules = crate::rules::Rules::of(&image(1, 1, 1, (0, 0), &[1]), &one_byte, 1, TOPIC);
+    let rules = crate::rules::Rules::of(&image(1, 1, 1, (0, 0), &[1]), &one_byte, BrokerId(1), TOPIC);
     let mut builder = BatchBuilder::new(BatchOptions { codec: Codec::Gzip, ..BatchOptions::default() });
     let now_ms = Clock::wall_ms();
     builder.add(now_ms, None, Some(b"value"), &[]).unwrap();

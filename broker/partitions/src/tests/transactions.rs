@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch};
 use ottla_link::{Clock, Grant};
 use ottla_replica::ended::NOT_TOLD_MS;
 use ottla_replica::verification::VerificationGuard;
@@ -32,7 +33,7 @@ fn node_in_sync_with(isr: &[i32]) -> Node {
     let dir = tempfile::tempdir().unwrap();
     let grant = Arc::new(Grant::new());
     grant.renew_lease(u64::MAX);
-    let options = ReplicaOptions::new(1, vec![dir.path().to_owned()]);
+    let options = ReplicaOptions::new(BrokerId(1), vec![dir.path().to_owned()]);
     let manager = ReplicaManager::open(options, Arc::new(BTreeMap::new()), grant).unwrap();
     manager.apply_image(&image(1, 1, 1, (5, 0), isr), None);
     Node { partition: manager.by_name(TOPIC, 0).unwrap(), manager, _dir: dir }
@@ -91,21 +92,24 @@ impl Node {
         self.partition.reader().fetch(&FetchPartition {
             offset,
             bytes_max: 1 << 20,
-            current_leader_epoch: 5,
-            last_fetched_epoch: 5,
+            current_leader_epoch: LeaderEpoch(5),
+            last_fetched_epoch: LeaderEpoch(5),
             log_start_offset: 0,
             isolation: Isolation::ReadUncommitted,
-            replica: Some(FetchingReplica { broker_id: 2, broker_epoch: 20 }),
+            replica: Some(FetchingReplica { broker_id: BrokerId(2), broker_epoch: BrokerEpoch(20) }),
             is_eligible: true,
             allow_follower: false,
-            preferred_read_replica: -1,
+            preferred_read_replica: BrokerId::NONE,
             at_least_one_batch: true,
         });
     }
 
     fn stable_end(&self) -> i64 {
-        let found =
-            self.partition.reader().list_offset(OffsetQuery::Latest, Some(Isolation::ReadCommitted), -1);
+        let found = self.partition.reader().list_offset(
+            OffsetQuery::Latest,
+            Some(Isolation::ReadCommitted),
+            LeaderEpoch::UNKNOWN,
+        );
         found.unwrap().offset
     }
 }
@@ -253,14 +257,14 @@ fn readers_of_committed_records_are_told_when_it_is_not_known_what_was_aborted()
     let fetch = FetchPartition {
         offset: 0,
         bytes_max: 1 << 20,
-        current_leader_epoch: -1,
-        last_fetched_epoch: -1,
+        current_leader_epoch: LeaderEpoch::UNKNOWN,
+        last_fetched_epoch: LeaderEpoch::UNKNOWN,
         log_start_offset: -1,
         isolation: Isolation::ReadCommitted,
         replica: None,
         is_eligible: false,
         allow_follower: false,
-        preferred_read_replica: -1,
+        preferred_read_replica: BrokerId::NONE,
         at_least_one_batch: true,
     };
     let read = node.partition.reader().fetch(&fetch);
@@ -300,14 +304,14 @@ fn a_fetch_does_not_list_the_many_aborted_transactions_that_have_no_record_in_it
         let fetch = FetchPartition {
             offset,
             bytes_max,
-            current_leader_epoch: -1,
-            last_fetched_epoch: -1,
+            current_leader_epoch: LeaderEpoch::UNKNOWN,
+            last_fetched_epoch: LeaderEpoch::UNKNOWN,
             log_start_offset: -1,
             isolation: Isolation::ReadCommitted,
             replica: None,
             is_eligible: false,
             allow_follower: false,
-            preferred_read_replica: -1,
+            preferred_read_replica: BrokerId::NONE,
             at_least_one_batch,
         };
         node.partition.reader().fetch(&fetch).aborted.unwrap()

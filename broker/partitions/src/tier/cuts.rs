@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use ottla_ids::LeaderEpoch;
 use ottla_link::Clock;
 use ottla_link::log_limit::LogLimit;
 use ottla_tier::{SLICE_BYTES_MAX, TopicFolder};
@@ -25,7 +26,7 @@ const SLICES_OF_PARTITION_MAX: usize = 4;
 pub(super) struct Cut {
     partition: Arc<Partition>,
     topic: TopicFolder,
-    leader_epoch: i32,
+    leader_epoch: LeaderEpoch,
     /// The time, and the last stable offset then.
     at: (i64, i64),
     /// Where the sources end; 0 if there are none.

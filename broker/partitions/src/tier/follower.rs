@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_ids::{BrokerId, LeaderEpoch};
 use ottla_link::Clock;
 use ottla_link::log_limit::LogLimit;
 use ottla_log::Past;
@@ -47,14 +48,16 @@ pub(super) async fn run(manager: &Arc<ReplicaManager>, store: &TierStore) {
         for (leader, asking) in on_disk(move || questions_by_leader(&asked)).await.unwrap_or_default() {
             match ask(manager, leader, &asking).await {
                 Ok(answers) => adopt(store, asking, answers).await,
-                Err(error) => tracing::debug!(leader, %error, "cannot ask a leader for its tier indexes"),
+                Err(error) => {
+                    tracing::debug!(leader = leader.0, %error, "cannot ask a leader for its tier indexes");
+                }
             }
         }
     }
 }
 
-fn questions_by_leader(manager: &ReplicaManager) -> BTreeMap<i32, Vec<Asking>> {
-    let mut by_leader: BTreeMap<i32, Vec<Asking>> = BTreeMap::new();
+fn questions_by_leader(manager: &ReplicaManager) -> BTreeMap<BrokerId, Vec<Asking>> {
+    let mut by_leader: BTreeMap<BrokerId, Vec<Asking>> = BTreeMap::new();
     for partition in manager.partitions() {
         if !partition.is_leader()
             && partition.rules().tier().is_some()
@@ -69,7 +72,7 @@ fn questions_by_leader(manager: &ReplicaManager) -> BTreeMap<i32, Vec<Asking>> {
 /// Asks a broker, and returns one answer for each question.
 pub(crate) async fn ask(
     manager: &ReplicaManager,
-    leader: i32,
+    leader: BrokerId,
     asking: &[Asking],
 ) -> Result<Vec<Answer>, PeerError> {
     let unexpected = |what: String| PeerError::Protocol { peer: leader.to_string(), what };
@@ -145,19 +148,20 @@ impl ReplicaManager {
 
 impl TierLeader<'_> {
     pub(super) fn answer(&self, question: &Question, parts_max: usize) -> Option<Answer> {
+        let leader_epoch = LeaderEpoch(question.leader_epoch);
         self.partition.locked(|state, wakes| {
             let (log, tier) = (state.log.as_deref_mut()?, state.tier.as_deref_mut()?);
-            let leads = state.machine.is_leader() && state.machine.leader_epoch() == question.leader_epoch;
-            if !leads
-                || tier.rules.generation != question.generation
-                || tier.needs_survey(log, question.leader_epoch)
+            let leads = state.machine.is_leader() && state.machine.leader_epoch() == leader_epoch;
+            if !leads || tier.rules.generation != question.generation || tier.needs_survey(log, leader_epoch)
             {
                 return None;
             }
-            if let Some(follower) =
-                question.saved_by.filter(|id| state.machine.followers().any(|known| known.broker == *id))
+            if let Some(follower) = question
+                .saved_by
+                .map(BrokerId)
+                .filter(|id| state.machine.followers().any(|known| known.broker == *id))
             {
-                tier.progress(question.leader_epoch).saved_offsets.insert(follower, question.from_offset);
+                tier.progress(leader_epoch).saved_offsets.insert(follower, question.from_offset);
             }
             let parts = tier.index.parts_from(question.from_offset).iter().take(parts_max).copied().collect();
             if !question.wants_start {
@@ -168,7 +172,7 @@ impl TierLeader<'_> {
             let log_start_offset = tier.index.log_start_offset();
             match log.past_at(local_start_offset) {
                 Ok(Past { producers, epochs }) => {
-                    let epochs = epochs.into_iter().collect();
+                    let epochs = epochs.into_iter().map(|(epoch, start)| (epoch.0, start)).collect();
                     Some(Answer {
                         parts,
                         start: Some(Start { log_start_offset, local_start_offset, producers, epochs }),
@@ -200,7 +204,7 @@ impl Partition {
 
 impl TierFollower<'_> {
     /// The leader, and what to ask it. `None`: nothing at the moment.
-    pub(crate) fn question(&self, wants_start: bool) -> Option<(i32, Question)> {
+    pub(crate) fn question(&self, wants_start: bool) -> Option<(BrokerId, Question)> {
         let state = &mut *self.partition.lock();
         let (leader, leader_epoch) = (state.machine.leader(), state.machine.leader_epoch());
         state.followed_log(leader_epoch).ok()?;
@@ -212,25 +216,24 @@ impl TierFollower<'_> {
         let question = Question {
             topic_id: Bytes::copy_from_slice(self.partition.topic_id().as_bytes()),
             partition: self.partition.index(),
-            leader_epoch,
+            leader_epoch: leader_epoch.0,
             generation,
             from_offset: if wants_start { 0 } else { progress.adopted_offset },
             wants_start,
-            saved_by,
+            saved_by: saved_by.map(i32::from),
         };
         (wants_start || progress.is_reconciled).then_some((leader, question))
     }
 
     /// Lists the leader's parts, as far as this log reaches.
     pub(super) fn adopt_parts(&self, question: &Question, parts: &[Part]) {
+        let leader_epoch = LeaderEpoch(question.leader_epoch);
         self.partition.locked(|state, wakes| {
-            if state.followed_log(question.leader_epoch).is_err() {
+            if state.followed_log(leader_epoch).is_err() {
                 return;
             }
             let (Some(log), Some(tier)) = (state.log.as_deref(), state.tier.as_deref_mut()) else { return };
-            if tier.rules.generation != question.generation
-                || !tier.progress(question.leader_epoch).is_reconciled
-            {
+            if tier.rules.generation != question.generation || !tier.progress(leader_epoch).is_reconciled {
                 return;
             }
             let before = tier.index.clone();
@@ -238,7 +241,7 @@ impl TierFollower<'_> {
                 tier.index.put(*part, log.end_offset());
             }
             let adopted = parts.last().map_or(0, |last| last.end_offset.min(log.end_offset()));
-            tier.progress(question.leader_epoch).adopted_offset = adopted;
+            tier.progress(leader_epoch).adopted_offset = adopted;
             if tier.index != before
                 && let Err(error) = tier.save(log)
             {
@@ -253,18 +256,20 @@ impl TierFollower<'_> {
         question: &Question,
         answer: Answer,
     ) -> Result<FetchPosition, FollowError> {
-        let follower = self.partition.as_follower(question.leader_epoch);
+        let leader_epoch = LeaderEpoch(question.leader_epoch);
+        let follower = self.partition.as_follower(leader_epoch);
         self.partition.locked(|state, wakes| {
-            state.followed_log(question.leader_epoch)?;
+            state.followed_log(leader_epoch)?;
             let not_ready = || FollowError::Refused("the leader's tier index is not ready".to_owned());
             let Start { log_start_offset, local_start_offset, producers, epochs } = answer.start.ok_or_else(not_ready)?;
+            let epochs = epochs.into_iter().map(|(epoch, start)| (LeaderEpoch(epoch), start)).collect();
             let tier = state.tier.as_deref_mut().filter(|tier| tier.rules.generation == question.generation);
             let (log, tier) = state.log.as_deref_mut().zip(tier).ok_or_else(not_ready)?;
             tracing::info!(topic = %self.partition.topic(), partition = self.partition.index(), own_end = log.end_offset(), local_start_offset,
                 "starting after the records that are in tiered storage");
             // A crash in between leaves a gap in the index, which the leader or the store fills.
             let started = tier.clear(log_start_offset, log).and_then(|()| {
-                log.start_after(&Past { producers, epochs: epochs.into_iter().collect() }, local_start_offset)?;
+                log.start_after(&Past { producers, epochs }, local_start_offset)?;
                 for part in answer.parts {
                     tier.index.put(part, local_start_offset);
                 }

@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ottla_ids::LeaderEpoch;
 use ottla_link::Clock;
 use ottla_link::log_limit::LogLimit;
 use ottla_log::{Log, LogError};
@@ -203,7 +204,7 @@ pub(super) fn source(
     partition: &Partition,
     log: &Log,
     offsets: Range<i64>,
-    leader_epoch: i32,
+    leader_epoch: LeaderEpoch,
 ) -> Result<Option<Source>, LogError> {
     let (first_offset, mut bytes_max) = (offsets.start, usize::MAX);
     loop {
@@ -227,12 +228,20 @@ pub(super) fn source(
         let footer = Footer {
             topic: partition.topic().to_string(),
             newest_ms: segment.map_or(now_ms, |segment| segment.newest_ms),
-            first_leader_epoch: log.epoch_for_offset(first_offset).unwrap_or(-1),
+            first_leader_epoch: log.epoch_for_offset(first_offset).unwrap_or(LeaderEpoch::UNKNOWN).0,
             aborted: aborted.collect(),
             ..Footer::default()
         };
         let (file, position, length) = (slice.file, slice.position, slice.length);
-        return Ok(Some(Source { file, position, length, first_offset, end_offset, leader_epoch, footer }));
+        return Ok(Some(Source {
+            file,
+            position,
+            length,
+            first_offset,
+            end_offset,
+            leader_epoch: leader_epoch.0,
+            footer,
+        }));
     }
 }
 
@@ -250,7 +259,7 @@ impl Partition {
 
 impl TierLeader<'_> {
     /// The next job, and the leader epoch that it belongs to.
-    pub(super) fn next_job(&self) -> Option<(Folder, i32, Job)> {
+    pub(super) fn next_job(&self) -> Option<(Folder, LeaderEpoch, Job)> {
         self.partition.locked(|state, wakes| {
             if !state.machine.is_leader() || !self.partition.shared.grant.now().has_lease() {
                 return None;
@@ -301,7 +310,7 @@ impl TierLeader<'_> {
         log: &Log,
         tier: &mut ReplicaTier,
         stable_offset: i64,
-        leader_epoch: i32,
+        leader_epoch: LeaderEpoch,
     ) -> Result<Option<Job>, LogError> {
         let now_ms = Clock::steady_wall_ms();
         let (segments, first_offset) = (spans(log, now_ms), tier.index.covered_from(log.log_start_offset()));
@@ -318,7 +327,7 @@ impl TierLeader<'_> {
 
     /// Takes over the result of a job, unless the leadership has ended meanwhile: then the log may have other records. Returns whether
     /// the index has a gap.
-    pub(super) fn finish_job(&self, folder: &Folder, leader_epoch: i32, done: Done) -> bool {
+    pub(super) fn finish_job(&self, folder: &Folder, leader_epoch: LeaderEpoch, done: Done) -> bool {
         self.partition.locked(|state, wakes| {
             let (Some(log), Some(tier)) = (state.log.as_deref(), state.tier.as_deref_mut()) else {
                 return false;
@@ -364,7 +373,13 @@ impl TierLeader<'_> {
     }
 
     /// Returns whether the index has changed. A known log start stays, however little the store shows (T6).
-    fn take_survey(&self, log: &Log, tier: &mut ReplicaTier, leader_epoch: i32, parts: Vec<Part>) -> bool {
+    fn take_survey(
+        &self,
+        log: &Log,
+        tier: &mut ReplicaTier,
+        leader_epoch: LeaderEpoch,
+        parts: Vec<Part>,
+    ) -> bool {
         let (found, local_start) = (parts.len(), log.log_start_offset());
         let (topic, partition) = (self.partition.topic(), self.partition.index());
         tier.index.fill(parts, local_start);
@@ -391,7 +406,7 @@ impl TierLeader<'_> {
 
 impl ReplicaTier {
     /// Whether this leader still has to look in the store for records that its index lacks.
-    pub(super) fn needs_survey(&mut self, log: &Log, leader_epoch: i32) -> bool {
+    pub(super) fn needs_survey(&mut self, log: &Log, leader_epoch: LeaderEpoch) -> bool {
         let is_incomplete = !self.is_start_known || self.index.has_gap(log.log_start_offset());
         is_incomplete && !self.progress(leader_epoch).is_surveyed
     }

@@ -100,12 +100,12 @@ async fn wake_readers(manager: &ReplicaManager, store: &TierStore) {
 fn is_first_broker(manager: &ReplicaManager) -> bool {
     let image = manager.image();
     let first = image.brokers().find(|broker| broker.is_eligible());
-    first.is_some_and(|broker| broker.id.0 == manager.shared().options.broker_id)
+    first.is_some_and(|broker| broker.id == manager.shared().options.broker_id)
 }
 
 /// A topic's `ottla.tier.upload.interval.ms` on this broker; `None`: it uploads only closed segments.
 fn upload_interval(manager: &ReplicaManager, image: &MetadataImage, topic: &str) -> Option<Duration> {
-    let own = Some(manager.shared().options.broker_id);
+    let own = Some(manager.shared().options.broker_id.0);
     let interval_ms = config::topic_value(image, &manager.properties, own, topic, config::UPLOAD_INTERVAL)?;
     interval_ms.trim().parse().ok().map(Duration::from_millis)
 }

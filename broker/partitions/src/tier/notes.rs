@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use ottla_ids::LeaderEpoch;
 use ottla_link::log_limit::LogLimit;
 use ottla_log::Log;
 use ottla_metadata::internal_topics::{CONSUMER_OFFSETS, SCHEMAS};
@@ -61,7 +62,7 @@ pub(super) async fn run(manager: &Arc<ReplicaManager>, store: &TierStore, offset
             let asked = Arc::clone(manager);
             let now = on_disk(move || digest_of_leaders(&replica_notes(&asked))).await;
             if std::mem::replace(&mut leaders, now) != now {
-                let replicas = Note::Replicas(manager.shared().options.broker_id);
+                let replicas = Note::Replicas(manager.shared().options.broker_id.0);
                 written.entry(replicas).and_modify(Written::start_over);
             }
             leaders_at = Instant::now();
@@ -118,7 +119,7 @@ fn own_notes(manager: &ReplicaManager) -> Vec<Note> {
     };
     let mut notes = Vec::from_iter(is_first_broker(manager).then_some(Note::Catalog));
     notes.extend(led(SCHEMAS).filter(|index| *index == 0).map(|_| Note::Schemas));
-    notes.push(Note::Replicas(manager.shared().options.broker_id));
+    notes.push(Note::Replicas(manager.shared().options.broker_id.0));
     notes.extend(led(CONSUMER_OFFSETS).map(Note::Groups));
     notes
 }
@@ -137,7 +138,7 @@ fn content(manager: &ReplicaManager, offsets: &ReadOffsets, note: Note) -> Optio
         Note::Catalog => {
             let own = manager.shared().options.broker_id;
             Some(split(
-                &ottla_metadata::tier::catalog(&manager.image(), &manager.properties, own),
+                &ottla_metadata::tier::catalog(&manager.image(), &manager.properties, own.0),
                 PART_BYTES,
             ))
         }
@@ -176,7 +177,7 @@ pub(super) fn schemas(partition: Arc<Partition>, part_bytes: usize) -> Option<Pa
     let end = partition.reader().list_offset(
         crate::OffsetQuery::Latest,
         Some(crate::Isolation::ReadUncommitted),
-        -1,
+        LeaderEpoch::UNKNOWN,
     );
     let mut rest = Some(0..end.ok()?.offset);
     Some(Box::new(std::iter::from_fn(move || {
@@ -228,11 +229,12 @@ impl ReplicaTier {
         let leader_epoch = if machine.is_leader() || progress.is_reconciled {
             machine.leader_epoch()
         } else {
-            log.latest_epoch().unwrap_or(0)
+            log.latest_epoch().unwrap_or(LeaderEpoch(0))
         };
+        let epochs: Vec<_> = log.epoch_starts().into_iter().map(|(epoch, start)| (epoch.0, start)).collect();
         let history = History {
-            epochs: &log.epoch_starts(),
-            leader_epoch,
+            epochs: &epochs,
+            leader_epoch: leader_epoch.0,
             // A follower's log can end before its leader's epoch begins.
             end_offset: if machine.is_leader() { log.end_offset() } else { i64::MAX },
             stored_end_offset: (!self.index.has_gap(log.log_start_offset())).then_some(stored_end_offset),
@@ -241,7 +243,7 @@ impl ReplicaTier {
             topic_id: Bytes::copy_from_slice(id.topic_id.as_bytes()),
             generation: self.rules.generation,
             partition: id.index,
-            leader_epoch,
+            leader_epoch: leader_epoch.0,
             log_start_offset: self.index.log_start_offset(),
             low_watermark: if machine.is_leader() { machine.low_watermark().max(0) } else { 0 },
             listed_end_offset: self.index.covered_from(0),

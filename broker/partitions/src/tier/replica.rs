@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use ottla_ids::{BrokerId, LeaderEpoch};
 use ottla_link::Clock;
 use ottla_log::{Log, LogError, TierFile};
 use ottla_proto::tier::{Recovered, ReplicaNote};
@@ -31,7 +32,7 @@ pub(crate) struct ReplicaTier {
 /// What has been done in one leader epoch.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
-    leader_epoch: i32,
+    leader_epoch: LeaderEpoch,
     /// Follower: the leader has confirmed that this log is a beginning of its own.
     pub(super) is_reconciled: bool,
     /// Follower: it has the leader's parts up to this offset.
@@ -43,7 +44,7 @@ pub(super) struct Progress {
     /// Leader: its uploads of the open segment.
     pub(super) slicing: Slicing,
     /// Leader: up to where each follower has saved this index.
-    pub(super) saved_offsets: BTreeMap<i32, i64>,
+    pub(super) saved_offsets: BTreeMap<BrokerId, i64>,
     /// Leader: it has changed parts that followers had taken over. They will not ask for those again.
     pub(super) has_refilled: bool,
     /// Leader in a read-only cluster: the last note that it has acted on, and the next.
@@ -176,14 +177,14 @@ impl ReplicaTier {
     /// How far all replicas have this leader's index on disk. `None`: that is not known.
     pub(super) fn agreed(
         &mut self,
-        leader_epoch: i32,
-        mut followers: impl Iterator<Item = i32>,
+        leader_epoch: LeaderEpoch,
+        mut followers: impl Iterator<Item = BrokerId>,
     ) -> Option<Agreed> {
         let own = (self.is_start_known && !self.is_unsaved).then(|| self.index.covered_from(0))?;
         let progress = Some(self.progress(leader_epoch)).filter(|progress| !progress.has_refilled)?;
         let end_offset = followers
             .try_fold(own, |least, follower| Some(least.min(*progress.saved_offsets.get(&follower)?)))?;
-        Some(Agreed { leader_epoch, end_offset })
+        Some(Agreed { leader_epoch: leader_epoch.0, end_offset })
     }
 
     pub(crate) fn folder(&self, partition: PartitionId) -> Folder {
@@ -191,7 +192,7 @@ impl ReplicaTier {
     }
 
     /// What has been done in this leader epoch.
-    pub(super) fn progress(&mut self, leader_epoch: i32) -> &mut Progress {
+    pub(super) fn progress(&mut self, leader_epoch: LeaderEpoch) -> &mut Progress {
         if self.progress.leader_epoch != leader_epoch {
             self.progress = Progress { leader_epoch, ..Progress::default() };
         }
@@ -199,7 +200,7 @@ impl ReplicaTier {
     }
 
     /// The leader has answered a fetch without asking for a truncation.
-    pub(crate) fn reconciled(&mut self, leader_epoch: i32) {
+    pub(crate) fn reconciled(&mut self, leader_epoch: LeaderEpoch) {
         self.progress(leader_epoch).is_reconciled = true;
         // The answer has the leader's log start.
         self.is_unsaved |= !std::mem::replace(&mut self.is_start_known, true);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch};
 use ottla_link::{Clock, Grant};
 use ottla_metadata::image::{LogIndex, MetadataImage};
 use ottla_proto::metadata::metadata_record::Record;
@@ -44,14 +45,14 @@ fn fetch(offset: i64) -> FetchPartition {
     FetchPartition {
         offset,
         bytes_max: 1 << 20,
-        current_leader_epoch: -1,
-        last_fetched_epoch: -1,
+        current_leader_epoch: LeaderEpoch::UNKNOWN,
+        last_fetched_epoch: LeaderEpoch::UNKNOWN,
         log_start_offset: -1,
         isolation: Isolation::ReadUncommitted,
         replica: None,
         is_eligible: false,
         allow_follower: true,
-        preferred_read_replica: -1,
+        preferred_read_replica: BrokerId::NONE,
         at_least_one_batch: true,
     }
 }
@@ -81,8 +82,10 @@ impl Pair {
             ("ottla.tier.url".to_owned(), format!("file://{}", store.display())),
         ]);
         let store = TierStore::open(TierOptions::of(&properties, &log_dir).unwrap().unwrap()).unwrap();
-        let options =
-            ReplicaOptions { tier: Some(Arc::clone(&store)), ..ReplicaOptions::new(id(at), vec![log_dir]) };
+        let options = ReplicaOptions {
+            tier: Some(Arc::clone(&store)),
+            ..ReplicaOptions::new(BrokerId(id(at)), vec![log_dir])
+        };
         let grant = Arc::new(Grant::new());
         grant.renew_lease(u64::MAX);
         Broker { manager: ReplicaManager::open(options, Arc::new(properties), grant).unwrap(), store }
@@ -107,7 +110,10 @@ impl Pair {
         for broker in &self.brokers {
             broker.manager.apply_image(&self.image(), None);
         }
-        self.replica(at).report(Input::PredecessorSettled { broker: id(1 - at), leader_epoch: self.epoch });
+        self.replica(at).report(Input::PredecessorSettled {
+            broker: BrokerId(id(1 - at)),
+            leader_epoch: LeaderEpoch(self.epoch),
+        });
     }
 
     /// Stops a broker, changes its replica's directory, and starts it again.
@@ -146,27 +152,30 @@ impl Pair {
     /// One fetch of the follower. False: it has everything.
     fn replicate_once(&self) -> bool {
         let (leader, follower) = (self.replica(self.leader), self.replica(1 - self.leader));
-        let position = follower.as_follower(self.epoch).fetch_position().unwrap();
+        let position = follower.as_follower(LeaderEpoch(self.epoch)).fetch_position().unwrap();
         let answer = leader.reader().fetch(&FetchPartition {
-            replica: Some(FetchingReplica { broker_id: id(1 - self.leader), broker_epoch: -1 }),
+            replica: Some(FetchingReplica {
+                broker_id: BrokerId(id(1 - self.leader)),
+                broker_epoch: BrokerEpoch::UNKNOWN,
+            }),
             last_fetched_epoch: position.last_fetched_epoch,
             log_start_offset: position.log_start_offset,
             ..fetch(position.offset)
         });
         let next = match (answer.error, answer.diverging) {
-            (ErrorCode::None, Some((epoch, end_offset))) => {
-                follower.as_follower(self.epoch).truncate_to_leader(EpochEnd { epoch, end_offset })
-            }
+            (ErrorCode::None, Some((epoch, end_offset))) => follower
+                .as_follower(LeaderEpoch(self.epoch))
+                .truncate_to_leader(EpochEnd { epoch, end_offset }),
             (ErrorCode::None, None) => {
                 let records = answer.slice.map(|slice| slice.to_bytes().unwrap()).unwrap_or_default();
-                follower.as_follower(self.epoch).append(
+                follower.as_follower(LeaderEpoch(self.epoch)).append(
                     &records,
                     answer.high_watermark,
                     answer.log_start_offset,
                 )
             }
             (ErrorCode::OffsetOutOfRange, _) => {
-                follower.as_follower(self.epoch).start_over(answer.log_start_offset)
+                follower.as_follower(LeaderEpoch(self.epoch)).start_over(answer.log_start_offset)
             }
             (ErrorCode::OffsetMovedToTieredStorage, _) => {
                 let (_, question) = follower.as_tier_follower().question(true).unwrap();
@@ -405,7 +414,10 @@ async fn a_lost_index_comes_back_from_the_store_and_nothing_is_deleted_meanwhile
     pair.replicate();
     pair.retain();
     let earliest = |pair: &Pair| {
-        pair.replica(0).reader().list_offset(OffsetQuery::Earliest, None, -1).map(|found| found.offset)
+        pair.replica(0)
+            .reader()
+            .list_offset(OffsetQuery::Earliest, None, LeaderEpoch::UNKNOWN)
+            .map(|found| found.offset)
     };
     assert_eq!(earliest(&pair), Err(ErrorCode::OffsetNotAvailable));
     assert_eq!(pair.read(0).await, Err(ErrorCode::KafkaStorageError));
@@ -481,14 +493,14 @@ async fn whatever_happens_the_leader_serves_its_own_history_and_its_follower_the
                         late.push((
                             replica,
                             folder,
-                            epoch,
+                            epoch.0,
                             carry_out(manager, store, &folder, job).await.unwrap(),
                         ));
                     }
                 }
                 11 => {
                     for (replica, folder, epoch, done) in late.drain(..) {
-                        replica.as_tier_leader().finish_job(&folder, epoch, done);
+                        replica.as_tier_leader().finish_job(&folder, LeaderEpoch(epoch), done);
                     }
                 }
                 12..14 => pair.exchange().await,

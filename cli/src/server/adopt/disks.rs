@@ -92,7 +92,7 @@ impl Found {
                     )
                     .into());
             }
-            let leader_epoch = directory::latest_epoch(&found.path).unwrap_or(0);
+            let leader_epoch = directory::latest_epoch(&found.path).map_or(0, i32::from);
             let place =
                 Place { path: found.path, partition: found.partition, id, directory_id, leader_epoch };
             self.places.entry((found.topic, found.partition)).or_default().push(place);

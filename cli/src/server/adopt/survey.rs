@@ -71,7 +71,7 @@ impl Survey {
         self.report.blank_directories = found.blank();
         for (path, id) in &found.directories {
             refuse_read_only(path)?;
-            let stopped = directory::read_clean_shutdown(path)?;
+            let stopped = directory::read_clean_shutdown(path)?.map(i64::from);
             let mut replicas = Vec::new();
             for place in found.rest().filter(|place| place.path.parent() == Some(path.as_path())) {
                 refuse_read_only(&place.path)?;

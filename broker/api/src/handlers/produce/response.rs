@@ -78,7 +78,7 @@ impl Refusals {
             error_message: (!refusal.message.is_empty()).then(|| refusal.message.into()),
             current_leader: refusal
                 .current_leader
-                .map(|(leader_id, leader_epoch)| CurrentLeader { leader_id, leader_epoch })
+                .map(|(leader, epoch)| CurrentLeader { leader_id: leader.0, leader_epoch: epoch.0 })
                 .unwrap_or_default(),
             ..Default::default()
         }
@@ -117,8 +117,8 @@ pub(super) fn refuse_all(request: &ProduceRequest, code: ErrorCode) -> ProduceRe
 }
 
 pub(super) fn leader_of(context: &BrokerContext, id: PartitionId) -> CurrentLeader {
-    let (leader_id, leader_epoch) = context.replicas.leader_of(id);
-    CurrentLeader { leader_id, leader_epoch }
+    let (leader, epoch) = context.replicas.leader_of(id);
+    CurrentLeader { leader_id: leader.0, leader_epoch: epoch.0 }
 }
 
 /// Adds the addresses of the leaders that the answer names.
