@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_coordinator::group::{Applied, CoordinatorRecord};
+use ottla_ids::Offset;
 use ottla_link::control_runtime::on_disk;
 use ottla_metadata::image::LeaderEpoch;
 use ottla_wire::error_code::ErrorCode;
@@ -51,7 +52,7 @@ struct Loaded {
     /// Records of other kinds, which were passed over.
     unknown: u64,
     /// The offset behind the last one.
-    next_offset: i64,
+    next_offset: Offset,
 }
 
 /// A machine that a partition's records are read into.
@@ -88,7 +89,7 @@ fn load(partition: &Partition, machine: &mut impl Machine) -> Result<Loaded, Err
             for record in batch.records().map_err(|_| ErrorCode::CorruptMessage)? {
                 let record = record.map_err(|_| ErrorCode::CorruptMessage)?;
                 // A batch may begin before the offset that was asked for.
-                if record.offset < loaded.next_offset {
+                if Offset(record.offset) < loaded.next_offset {
                     continue;
                 }
                 let found = machine.take(&batch.header, &record).map_err(|reason| {
@@ -102,7 +103,7 @@ fn load(partition: &Partition, machine: &mut impl Machine) -> Result<Loaded, Err
                     Found::Nothing => {}
                 }
             }
-            loaded.next_offset = loaded.next_offset.max(batch.header.next_offset());
+            loaded.next_offset = loaded.next_offset.max(Offset(batch.header.next_offset()));
         }
         if loaded.next_offset == before {
             return Err(ErrorCode::CorruptMessage);
@@ -168,7 +169,7 @@ pub async fn load_machine<M: Machine>(
 async fn committed_to(
     partition: &Partition,
     leader_epoch: LeaderEpoch,
-    next_offset: i64,
+    next_offset: Offset,
     is_resigned: impl Fn() -> bool,
 ) -> bool {
     let last_offset = next_offset - 1;
@@ -176,7 +177,7 @@ async fn committed_to(
         base_offset: last_offset,
         last_offset,
         log_append_time_ms: -1,
-        log_start_offset: 0,
+        log_start_offset: Offset::ZERO,
         leader_epoch,
         written_bytes: 0,
         work_bytes: 0,

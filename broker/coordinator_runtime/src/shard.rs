@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_coordinator::group::{Append, CoordinatorRecord, Now, RequestToken, Ticket};
+use ottla_ids::Offset;
 use ottla_link::Clock;
 use ottla_link::Lock;
 use ottla_link::log_limit::LogLimit;
@@ -162,7 +163,7 @@ struct State<C: Coordinator> {
     /// How many of these, from the front, nobody waits for any more.
     late: usize,
     /// Told when the append that ends at this offset is committed.
-    awaited: Option<(i64, Arc<Waiter>)>,
+    awaited: Option<(Offset, Arc<Waiter>)>,
     /// What the task sleeps on.
     watched: Watched,
     beside: C::Beside,
@@ -368,7 +369,7 @@ impl<C: Coordinator> Shard<C> {
             });
         match outcome {
             Ok(appended) => {
-                state.term.machine().appended(ticket, appended.base_offset, &records);
+                state.term.machine().appended(ticket, appended.base_offset.0, &records);
                 let producer_id = transaction.map(|t| t.producer_id);
                 let deadline = Instant::now() + self.commit_timeout;
                 let what = What::Records { ticket, records, producer_id, deadline };
@@ -398,7 +399,7 @@ impl<C: Coordinator> Shard<C> {
                     state.term.machine().failed(self.now(), ticket, append_refusal(code), effects);
                 }
                 (What::Records { ticket, records, producer_id, .. }, fate) => {
-                    apply(state.term.machine(), appended.base_offset, producer_id, &records);
+                    apply(state.term.machine(), appended.base_offset.0, producer_id, &records);
                     if fate.is_err() {
                         state.term.machine().timed_out(self.now(), ticket, effects);
                     }

@@ -5,6 +5,7 @@
 #![warn(missing_docs)]
 
 use std::fmt;
+use std::ops::{Add, Sub};
 
 macro_rules! number {
     ($(#[$doc:meta] $name:ident($inner:ty);)*) => {$(
@@ -49,6 +50,8 @@ number! {
     LeaderEpoch(i32);
     /// Rises with every change of a partition.
     PartitionEpoch(i32);
+    /// The place of a record in a partition.
+    Offset(i64);
 }
 
 impl BrokerId {
@@ -88,5 +91,55 @@ impl LeaderEpoch {
     #[inline]
     pub const fn is_known(self) -> bool {
         self.0 >= 0
+    }
+}
+
+impl Offset {
+    /// The first offset of a new partition.
+    pub const ZERO: Self = Self(0);
+    /// The offset is not known, or there is none. It is lower than every real offset.
+    pub const UNKNOWN: Self = Self(-1);
+    /// No limit: it is higher than every real offset.
+    pub const MAX: Self = Self(i64::MAX);
+
+    /// Whether this is a real offset. Clients may send any negative number for [`Self::UNKNOWN`].
+    #[inline]
+    pub const fn is_known(self) -> bool {
+        self.0 >= 0
+    }
+
+    /// The offset that follows this one.
+    #[must_use]
+    #[inline]
+    pub const fn next(self) -> Self {
+        Self(self.0 + 1)
+    }
+}
+
+impl Add<i64> for Offset {
+    type Output = Self;
+
+    #[inline]
+    fn add(self, records: i64) -> Self {
+        Self(self.0 + records)
+    }
+}
+
+impl Sub<i64> for Offset {
+    type Output = Self;
+
+    #[inline]
+    fn sub(self, records: i64) -> Self {
+        Self(self.0 - records)
+    }
+}
+
+/// The distance between two offsets.
+impl Sub for Offset {
+    type Output = i64;
+
+    #[inline]
+    fn sub(self, earlier: Self) -> i64 {
+        self.0 - earlier.0
     }
 }

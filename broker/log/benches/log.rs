@@ -6,7 +6,7 @@
 use bytes::BytesMut;
 use divan::Bencher;
 use divan::counter::BytesCount;
-use ottla_ids::LeaderEpoch;
+use ottla_ids::{LeaderEpoch, Offset};
 use ottla_log::{Log, LogConfig, OffsetMap, OpenOptions, compact};
 use ottla_wire::records::{BatchBuilder, BatchOptions};
 use tempfile::TempDir;
@@ -78,8 +78,8 @@ fn read_1_mib(bencher: Bencher) {
     let end = log.end_offset();
     let mut offset = 0;
     bencher.counter(BytesCount::new(MIB)).bench_local(|| {
-        offset = (offset + 7_919) % (end - 10_000);
-        log.read(offset, MIB, end, true).unwrap().to_bytes().unwrap()
+        offset = (offset + 7_919) % (end.0 - 10_000);
+        log.read(Offset(offset), MIB, end, true).unwrap().to_bytes().unwrap()
     });
 }
 
@@ -90,8 +90,8 @@ fn find_an_offset(bencher: Bencher) {
     let end = log.end_offset();
     let mut offset = 0;
     bencher.bench_local(|| {
-        offset = (offset + 7_919) % end;
-        log.read(offset, MIB, end, true).unwrap().length
+        offset = (offset + 7_919) % end.0;
+        log.read(Offset(offset), MIB, end, true).unwrap().length
     });
 }
 

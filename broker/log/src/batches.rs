@@ -1,7 +1,7 @@
 //! Checks the batches of one append, and adds them to the indexes, the leader epochs and the producer state once they are written.
 
 use bytes::Bytes;
-use ottla_ids::LeaderEpoch;
+use ottla_ids::{LeaderEpoch, Offset};
 use ottla_wire::records::{
     Batch, BatchError, BatchHeader, BatchSlices, ControlRecord, EndTransaction, set_base_offset,
     set_partition_leader_epoch, verify_crc,
@@ -32,7 +32,7 @@ impl<'a> Batches<'a> {
     /// For a leader: writes the offsets from `offset` on, and the leader epoch, into the batches.
     pub(crate) fn assign(
         records: &'a mut [u8],
-        mut offset: i64,
+        mut offset: Offset,
         leader_epoch: LeaderEpoch,
         producers: &ProducerState,
     ) -> Result<Assigned<'a>, LogError> {
@@ -45,11 +45,11 @@ impl<'a> Batches<'a> {
             if let Verdict::Duplicate(known) = producers.check(&header)? {
                 return Ok(Assigned::Duplicate(known));
             }
-            set_base_offset(batch, offset);
+            set_base_offset(batch, offset.0);
             set_partition_leader_epoch(batch, leader_epoch.0);
-            header.base_offset = offset;
+            header.base_offset = offset.0;
             header.partition_leader_epoch = leader_epoch.0;
-            offset = header.next_offset();
+            offset = Offset(header.next_offset());
             headers.push((header, position));
             position += header.total_length();
         }
@@ -60,7 +60,7 @@ impl<'a> Batches<'a> {
     /// later than `leader_epoch`, and all after it.
     pub(crate) fn verify(
         records: &'a [u8],
-        mut next: i64,
+        mut next: Offset,
         mut epoch: LeaderEpoch,
         leader_epoch: LeaderEpoch,
     ) -> Result<Self, LogError> {
@@ -74,8 +74,8 @@ impl<'a> Batches<'a> {
             let (header, bytes) = batch.map_err(malformed)?;
             // A byte may have changed on the network or on the leader's disk: do not store it here too.
             verify_crc(bytes).map_err(malformed)?;
-            if header.base_offset < next || header.last_offset_delta < 0 {
-                return Err(LogError::NotContiguous { expected: next, found: header.base_offset });
+            if Offset(header.base_offset) < next || header.last_offset_delta < 0 {
+                return Err(LogError::NotContiguous { expected: next, found: Offset(header.base_offset) });
             }
             let found = LeaderEpoch(header.partition_leader_epoch);
             if found < epoch {
@@ -84,7 +84,7 @@ impl<'a> Batches<'a> {
             if found > leader_epoch && leader_epoch.is_known() {
                 break;
             }
-            next = header.next_offset();
+            next = Offset(header.next_offset());
             epoch = found;
             whole = position + bytes.len();
             headers.push((header, position));
@@ -120,7 +120,7 @@ impl<'a> Batches<'a> {
             active.note(header, position + *at as u64, config.index_interval_bytes)?;
         }
         for (header, at) in &self.headers {
-            epochs.assign(LeaderEpoch(header.partition_leader_epoch), header.base_offset)?;
+            epochs.assign(LeaderEpoch(header.partition_leader_epoch), Offset(header.base_offset))?;
             if !header.is_control() {
                 producers.append(header);
             } else if header.is_transactional() {

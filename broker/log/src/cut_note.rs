@@ -8,6 +8,7 @@
 use std::path::Path;
 
 use ottla_files::Durability;
+use ottla_ids::Offset;
 
 use crate::error::LogError;
 use crate::fs;
@@ -15,10 +16,10 @@ use crate::fs;
 const NAME: &str = "recovery-point-cut";
 
 /// What the note says: all before this offset is on disk. If the note is damaged, nothing counts as on disk.
-pub(crate) fn read(directory: &Path) -> Result<Option<i64>, LogError> {
+pub(crate) fn read(directory: &Path) -> Result<Option<Offset>, LogError> {
     let path = directory.join(NAME);
     match std::fs::read(&path) {
-        Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).trim().parse().unwrap_or(0))),
+        Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).trim().parse().map_or(Offset::ZERO, Offset))),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(LogError::io("cannot read", &path)(error)),
     }
@@ -33,25 +34,25 @@ pub(crate) fn remove(directory: &Path) -> Result<(), LogError> {
 #[derive(Debug, Default)]
 pub(crate) struct CutNote {
     /// What the note says; none: there is no note.
-    offset: Option<i64>,
+    offset: Option<Offset>,
     /// Largest recovery point that was ever reported: a checkpoint may still contain it.
-    reported: i64,
+    reported: Offset,
 }
 
 impl CutNote {
     /// What [`read`] has found, and the recovery point in the checkpoint.
-    pub(crate) fn new(offset: Option<i64>, checkpoint: i64) -> Self {
+    pub(crate) fn new(offset: Option<Offset>, checkpoint: Offset) -> Self {
         Self { offset, reported: checkpoint }
     }
 
     /// Whether the checkpoint may say that everything before an offset is on disk.
-    pub(crate) fn may_checkpoint_cover(&self, offset: i64) -> bool {
+    pub(crate) fn may_checkpoint_cover(&self, offset: Offset) -> bool {
         offset <= self.reported
     }
 
     /// To be called before a cut, with the offset up to which the log stays on disk. On a full disk the log is cut without a note: it may
     /// be taken for damaged after a crash, which costs a copy and loses nothing.
-    pub(crate) fn write(&mut self, directory: &Path, on_disk: i64) -> Result<(), LogError> {
+    pub(crate) fn write(&mut self, directory: &Path, on_disk: Offset) -> Result<(), LogError> {
         let is_needed = self.reported > on_disk && self.offset.is_none_or(|note| note > on_disk);
         if !is_needed {
             return Ok(());
@@ -67,7 +68,7 @@ impl CutNote {
     }
 
     /// To be called when the recovery point has moved up. Returns whether that has removed the note.
-    pub(crate) fn advance(&mut self, directory: &Path, recovery_point: i64) -> Result<bool, LogError> {
+    pub(crate) fn advance(&mut self, directory: &Path, recovery_point: Offset) -> Result<bool, LogError> {
         let mut is_removed = false;
         if self.offset.is_some() && recovery_point >= self.reported {
             match remove(directory) {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ottla_files::Durability;
-use ottla_ids::{BrokerEpoch, LeaderEpoch};
+use ottla_ids::{BrokerEpoch, LeaderEpoch, Offset};
 use uuid::Uuid;
 
 use crate::checkpoint::{read_lines, write_lines};
@@ -338,20 +338,20 @@ pub fn write_clean_shutdown(path: &Path, broker_epoch: BrokerEpoch) -> Result<()
 }
 
 /// Reads a checkpoint of offsets by topic and partition.
-pub fn read_checkpoint(path: &Path) -> Result<HashMap<(String, i32), i64>, LogError> {
+pub fn read_checkpoint(path: &Path) -> Result<HashMap<(String, i32), Offset>, LogError> {
     let mut offsets = HashMap::new();
     for line in read_lines(path)? {
         let mut words = line.split_whitespace();
         let entry = (|| Some((words.next()?, words.next()?.parse().ok()?, words.next()?.parse().ok()?)))();
         let (topic, partition, offset) =
             entry.ok_or_else(|| LogError::corrupt(path, 0, format!("'{line}' is not a valid entry")))?;
-        offsets.insert((topic.to_owned(), partition), offset);
+        offsets.insert((topic.to_owned(), partition), Offset(offset));
     }
     Ok(offsets)
 }
 
 /// Replaces a checkpoint of offsets, durably.
-pub fn write_checkpoint(path: &Path, offsets: &[(String, i32, i64)]) -> Result<(), LogError> {
+pub fn write_checkpoint(path: &Path, offsets: &[(String, i32, Offset)]) -> Result<(), LogError> {
     let lines: Vec<String> =
         offsets.iter().map(|(topic, partition, offset)| format!("{topic} {partition} {offset}")).collect();
     write_lines(path, &lines, Durability::Synced)
@@ -379,9 +379,9 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join(HIGH_WATERMARKS);
         assert!(read_checkpoint(&path).unwrap().is_empty());
-        write_checkpoint(&path, &[("a-b".into(), 3, 77), ("c".into(), 0, 0)]).unwrap();
+        write_checkpoint(&path, &[("a-b".into(), 3, Offset(77)), ("c".into(), 0, Offset(0))]).unwrap();
         assert_eq!(std::fs::read_to_string(&path).unwrap(), "0\n2\na-b 3 77\nc 0 0\n");
-        assert_eq!(read_checkpoint(&path).unwrap()[&("a-b".into(), 3)], 77);
+        assert_eq!(read_checkpoint(&path).unwrap()[&("a-b".into(), 3)], Offset(77));
         let owner = Owner { cluster_id: "x".into(), node_id: 4, directory_id: Uuid::from_u128(9) };
         write_owner(directory.path(), &owner).unwrap();
         assert_eq!(read_owner(directory.path()).unwrap(), Some(owner));

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_files::Durability;
-use ottla_ids::LeaderEpoch;
+use ottla_ids::{LeaderEpoch, Offset};
 
 use crate::checkpoint::{read_lines, write_lines};
 use crate::error::LogError;
@@ -19,7 +19,7 @@ const OTHER: usize = usize::MAX;
 pub struct EpochCache {
     /// Of the log.
     directory: Arc<Path>,
-    entries: Vec<(LeaderEpoch, i64)>,
+    entries: Vec<(LeaderEpoch, Offset)>,
     /// How many of them are in the file. Those behind are epochs without a record: opening the log drops such in any case.
     in_file: usize,
     /// Of the file.
@@ -32,9 +32,9 @@ impl EpochCache {
         let path = directory.join(FILE);
         let parse = |line: &String| {
             let (epoch, offset) = line.split_once(' ')?;
-            Some((LeaderEpoch(epoch.parse().ok()?), offset.trim().parse().ok()?))
+            Some((LeaderEpoch(epoch.parse().ok()?), Offset(offset.trim().parse().ok()?)))
         };
-        let entries: Option<Vec<(LeaderEpoch, i64)>> = match read_lines(&path) {
+        let entries: Option<Vec<(LeaderEpoch, Offset)>> = match read_lines(&path) {
             Ok(lines) if path.exists() => lines.iter().map(parse).collect(),
             _ => None,
         };
@@ -47,13 +47,13 @@ impl EpochCache {
     }
 
     /// Notes that there is a record of an epoch from an offset on; an epoch that is known already begins where it did.
-    pub(crate) fn assign(&mut self, epoch: LeaderEpoch, start: i64) -> Result<(), LogError> {
+    pub(crate) fn assign(&mut self, epoch: LeaderEpoch, start: Offset) -> Result<(), LogError> {
         if self.begin(epoch, start) || self.in_file != self.entries.len() { self.write() } else { Ok(()) }
     }
 
     /// Notes that an epoch begins at an offset, which is the log's end. The file hears of it with the first record: a broker that
     /// starts begins an epoch in each of its logs, and most see no record in it. True: the epoch is new.
-    pub(crate) fn begin(&mut self, epoch: LeaderEpoch, start: i64) -> bool {
+    pub(crate) fn begin(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {
         if !epoch.is_known() || self.latest().is_some_and(|latest| latest >= epoch) {
             return false;
         }
@@ -72,32 +72,32 @@ impl EpochCache {
     }
 
     /// The epoch of an offset.
-    pub fn epoch_for_offset(&self, offset: i64) -> Option<LeaderEpoch> {
+    pub fn epoch_for_offset(&self, offset: Offset) -> Option<LeaderEpoch> {
         self.entries.iter().rev().find(|(_, start)| *start <= offset).map(|(epoch, _)| *epoch)
     }
 
     /// The largest epoch that is at most the one asked for, and where it ends: where the next one begins, or at the log's
     /// end.
-    pub fn end_offset(&self, epoch: LeaderEpoch, log_end: i64) -> Option<(LeaderEpoch, i64)> {
+    pub fn end_offset(&self, epoch: LeaderEpoch, log_end: Offset) -> Option<(LeaderEpoch, Offset)> {
         let at = self.entries.iter().rposition(|(known, _)| *known <= epoch)?;
         let end = self.entries.get(at + 1).map_or(log_end, |(_, start)| *start);
         Some((self.entries[at].0, end))
     }
 
     /// Where the first known epoch above one begins.
-    pub fn start_of_next(&self, epoch: LeaderEpoch) -> Option<i64> {
+    pub fn start_of_next(&self, epoch: LeaderEpoch) -> Option<Offset> {
         self.entries.iter().find(|(known, _)| *known > epoch).map(|(_, start)| *start)
     }
 
     /// Forgets what began at or behind an offset.
-    pub(crate) fn truncate_from_end(&mut self, offset: i64) -> Result<(), LogError> {
+    pub(crate) fn truncate_from_end(&mut self, offset: Offset) -> Result<(), LogError> {
         let before = self.entries.len();
         self.entries.retain(|(_, start)| *start < offset);
         if self.entries.len() == before || self.entries.len() == self.in_file { Ok(()) } else { self.write() }
     }
 
     /// Forgets what ended before an offset; the epoch that contains it begins there now.
-    pub(crate) fn truncate_from_start(&mut self, offset: i64) -> Result<(), LogError> {
+    pub(crate) fn truncate_from_start(&mut self, offset: Offset) -> Result<(), LogError> {
         let Some(at) = self.entries.iter().rposition(|(_, start)| *start <= offset) else { return Ok(()) };
         if at == 0 && self.entries[0].1 == offset {
             return Ok(());
@@ -108,7 +108,7 @@ impl EpochCache {
     }
 
     /// Forgets the leader epochs of records that are gone. The file may wait for room: it is a cache, and the next flush writes it.
-    pub(crate) fn forget_before(&mut self, offset: i64) -> Result<(), LogError> {
+    pub(crate) fn forget_before(&mut self, offset: Offset) -> Result<(), LogError> {
         match self.truncate_from_start(offset) {
             Err(error) if error.is_passing() => Ok(()),
             forgotten => forgotten,
@@ -116,12 +116,12 @@ impl EpochCache {
     }
 
     /// The epochs that began before an offset, with their first offsets.
-    pub(crate) fn before(&self, offset: i64) -> Vec<(LeaderEpoch, i64)> {
+    pub(crate) fn before(&self, offset: Offset) -> Vec<(LeaderEpoch, Offset)> {
         self.entries.iter().copied().filter(|(_, start)| *start < offset).collect()
     }
 
     /// Replaces all entries, on disk too: no record of this log could bring them back.
-    pub(crate) fn replace(&mut self, entries: &[(LeaderEpoch, i64)]) -> Result<(), LogError> {
+    pub(crate) fn replace(&mut self, entries: &[(LeaderEpoch, Offset)]) -> Result<(), LogError> {
         self.entries.clear();
         for (epoch, start) in entries {
             self.begin(*epoch, *start);
@@ -199,19 +199,19 @@ mod tests {
         let (mut cache, was_there) = EpochCache::open(&path);
         assert!(!was_there);
         for (epoch, start) in [(1, 0), (3, 10), (3, 99), (5, 20)] {
-            cache.assign(LeaderEpoch(epoch), start).unwrap();
+            cache.assign(LeaderEpoch(epoch), Offset(start)).unwrap();
         }
-        assert_eq!(cache.end_offset(LeaderEpoch(0), 30), None);
-        assert_eq!(cache.end_offset(LeaderEpoch(2), 30), Some((LeaderEpoch(1), 10)));
-        assert_eq!(cache.end_offset(LeaderEpoch(3), 30), Some((LeaderEpoch(3), 20)));
-        assert_eq!(cache.end_offset(LeaderEpoch(9), 30), Some((LeaderEpoch(5), 30)));
-        assert_eq!(cache.epoch_for_offset(19), Some(LeaderEpoch(3)));
+        assert_eq!(cache.end_offset(LeaderEpoch(0), Offset(30)), None);
+        assert_eq!(cache.end_offset(LeaderEpoch(2), Offset(30)), Some((LeaderEpoch(1), Offset(10))));
+        assert_eq!(cache.end_offset(LeaderEpoch(3), Offset(30)), Some((LeaderEpoch(3), Offset(20))));
+        assert_eq!(cache.end_offset(LeaderEpoch(9), Offset(30)), Some((LeaderEpoch(5), Offset(30))));
+        assert_eq!(cache.epoch_for_offset(Offset(19)), Some(LeaderEpoch(3)));
         let (again, was_there) = EpochCache::open(&path);
         assert!(was_there);
         assert_eq!(again.entries, cache.entries);
-        cache.truncate_from_start(15).unwrap();
-        assert_eq!(cache.entries, [(LeaderEpoch(3), 15), (LeaderEpoch(5), 20)]);
-        cache.truncate_from_end(20).unwrap();
-        assert_eq!(cache.entries, [(LeaderEpoch(3), 15)]);
+        cache.truncate_from_start(Offset(15)).unwrap();
+        assert_eq!(cache.entries, [(LeaderEpoch(3), Offset(15)), (LeaderEpoch(5), Offset(20))]);
+        cache.truncate_from_end(Offset(20)).unwrap();
+        assert_eq!(cache.entries, [(LeaderEpoch(3), Offset(15))]);
     }
 }

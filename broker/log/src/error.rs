@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use ottla_files::{Fault, FileError};
-use ottla_ids::LeaderEpoch;
+use ottla_ids::{LeaderEpoch, Offset};
 use ottla_wire::error_code::ErrorCode;
 
 use crate::segment_file::ToPath;
@@ -46,9 +46,9 @@ pub enum LogError {
         /// The log's directory.
         path: PathBuf,
         /// The first offset that cannot be read.
-        offset: i64,
+        offset: Offset,
         /// Up to here the log was synced.
-        recovery_point: i64,
+        recovery_point: Offset,
         /// What was found there.
         reason: String,
     },
@@ -67,17 +67,17 @@ pub enum LogError {
     #[error("the offset is not between {start} and {end}")]
     OffsetOutOfRange {
         /// First offset.
-        start: i64,
+        start: Offset,
         /// Next offset.
-        end: i64,
+        end: Offset,
     },
     /// Records that do not continue the log.
     #[error("the records begin at offset {found}, but the log ends at {expected}")]
     NotContiguous {
         /// The log's end.
-        expected: i64,
+        expected: Offset,
         /// What came.
-        found: i64,
+        found: Offset,
     },
     /// Records of an earlier leader behind those of a later one.
     #[error("records from leader epoch {found} arrived after records from epoch {last}")]

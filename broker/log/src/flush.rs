@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
 use ottla_files::Fault;
+use ottla_ids::Offset;
 
 use crate::cut_note::CutNote;
 use crate::directory;
@@ -54,7 +55,7 @@ impl Changes {
 #[derive(Debug)]
 #[must_use = "nothing is synced until `sync`, and nobody knows until `finish_flush`"]
 pub struct FlushTicket {
-    target: i64,
+    target: Offset,
     cuts: u64,
     data: Vec<(Arc<File>, PathBuf)>,
     /// Indexes of closed segments, snapshots: by name, for they are not open. One that is gone needs no sync.
@@ -75,7 +76,7 @@ pub struct FlushTicket {
 
 impl FlushTicket {
     /// The offset up to which the log is on disk once this has succeeded.
-    pub fn target(&self) -> i64 {
+    pub fn target(&self) -> Offset {
         self.target
     }
 
@@ -99,7 +100,7 @@ impl FlushTicket {
     }
 
     /// Makes the flush stop short of the recovery point that it could reach.
-    pub(crate) fn with_target(self, target: i64) -> Self {
+    pub(crate) fn with_target(self, target: Offset) -> Self {
         Self { target, ..self }
     }
 
@@ -171,7 +172,7 @@ impl UnsyncedCaches {
 /// What of a log is on disk, and what the next flush has to sync.
 #[derive(Debug)]
 pub(crate) struct FlushState {
-    recovery_point: i64,
+    recovery_point: Offset,
     cut_note: CutNote,
     /// Counts truncations: a flush that began before one says nothing of what was appended since.
     cuts: u64,
@@ -185,7 +186,7 @@ pub(crate) struct FlushState {
 }
 
 impl FlushState {
-    pub(crate) fn new(recovery_point: i64, cut_note: CutNote, is_new: bool) -> Self {
+    pub(crate) fn new(recovery_point: Offset, cut_note: CutNote, is_new: bool) -> Self {
         Self {
             recovery_point,
             cut_note,
@@ -197,13 +198,13 @@ impl FlushState {
         }
     }
 
-    pub(crate) fn recovery_point(&self) -> i64 {
+    pub(crate) fn recovery_point(&self) -> Offset {
         self.recovery_point
     }
 
     /// Where recovery after a crash would begin: at a segment. It builds the transaction indexes from there on again, so it cannot
     /// use later snapshots.
-    pub(crate) fn recovery_floor(&self, segments: &Segments) -> i64 {
+    pub(crate) fn recovery_floor(&self, segments: &Segments) -> Offset {
         segments.base_offset_of(self.recovery_point)
     }
 
@@ -222,7 +223,7 @@ impl FlushState {
 
     /// Whether a segment can only begin at an offset after a flush. The checkpoint of the directory may still contain a recovery point
     /// from before the log was truncated. Recovery begins at that segment, so everything before it must be on disk.
-    pub(crate) fn must_flush_before_roll(&self, offset: i64) -> bool {
+    pub(crate) fn must_flush_before_roll(&self, offset: Offset) -> bool {
         self.recovery_point < offset && self.cut_note.may_checkpoint_cover(offset)
     }
 
@@ -241,8 +242,8 @@ impl FlushState {
     }
 
     /// To be called before anything from an offset on is cut. A flush that is under way has not synced what is appended then.
-    pub(crate) fn begin_cut(&mut self, segments: &Segments, offset: i64) -> Result<(), LogError> {
-        let on_disk = segments.base_offset_of(offset).min(offset).min(self.recovery_point).max(0);
+    pub(crate) fn begin_cut(&mut self, segments: &Segments, offset: Offset) -> Result<(), LogError> {
+        let on_disk = segments.base_offset_of(offset).min(offset).min(self.recovery_point).max(Offset::ZERO);
         self.cut_note.write(segments.directory(), on_disk)?;
         self.cuts += 1;
         self.name_changes.add();
@@ -250,7 +251,7 @@ impl FlushState {
     }
 
     /// To be called after the cut.
-    pub(crate) fn set_recovery_point(&mut self, offset: i64) {
+    pub(crate) fn set_recovery_point(&mut self, offset: Offset) {
         self.recovery_point = offset;
     }
 
@@ -323,7 +324,7 @@ impl FlushState {
         ticket: &FlushTicket,
         directory: &Path,
         epochs: &mut EpochCache,
-    ) -> Result<i64, LogError> {
+    ) -> Result<Offset, LogError> {
         if ticket.is_synced {
             self.is_new = false;
             epochs.changes.synced(ticket.epoch_changes);

@@ -111,7 +111,7 @@ pub(crate) mod tests {
     use std::cell::Cell;
 
     use bytes::BytesMut;
-    use ottla_ids::LeaderEpoch;
+    use ottla_ids::{LeaderEpoch, Offset};
     use ottla_wire::records::{BatchBuilder, BatchOptions};
     use uuid::Uuid;
 
@@ -156,13 +156,16 @@ pub(crate) mod tests {
     fn tiny_batches_do_not_cost_a_read_each() {
         let (mut log, _directory) = filled(vec![0; 5_000]);
         let (fetch, _) = reads(|| {
-            let slice = log.read(900, 60_000, 4_700, true).unwrap();
+            let slice = log.read(Offset(900), 60_000, Offset(4_700), true).unwrap();
             assert_eq!((slice.position, slice.length), (900 * 68, 60_000 / 68 * 68));
         });
         let (search, _) = reads(|| {
-            assert_eq!(log.segments().find_time(TimeQuery::AtOrAfter(900)).unwrap().unwrap().offset, 900);
+            assert_eq!(
+                log.segments().find_time(TimeQuery::AtOrAfter(900)).unwrap().unwrap().offset,
+                Offset(900)
+            );
         });
-        let (truncation, _) = reads(|| log.truncate_to(4_700).unwrap());
+        let (truncation, _) = reads(|| log.truncate_to(Offset(4_700)).unwrap());
         assert!(fetch < 50 && search < 50 && truncation < 50, "{fetch}, {search}, {truncation}");
     }
 
@@ -170,8 +173,8 @@ pub(crate) mod tests {
     fn of_large_batches_and_of_the_first_one_only_the_headers_are_read() {
         let (log, _directory) = filled([0, 0, 0, 2_000, 2_000, 2_000, 2_000]);
         let segment = &log.segments.all()[0];
-        assert_eq!(reads(|| assert!(segment.find(0).unwrap().is_some())), (1, HEADER_BYTES));
-        let (file, (_, position)) = (segment.file().unwrap(), segment.find(3).unwrap().unwrap());
+        assert_eq!(reads(|| assert!(segment.find(Offset(0)).unwrap().is_some())), (1, HEADER_BYTES));
+        let (file, (_, position)) = (segment.file().unwrap(), segment.find(Offset(3)).unwrap().unwrap());
         let mut headers = Headers::new(&file, position);
         assert_eq!(reads(|| while headers.advance(segment).unwrap().is_some() {}), (4, 4 * HEADER_BYTES));
     }

@@ -261,13 +261,16 @@ impl<E: Entry> Index<E> {
 
 #[cfg(test)]
 mod tests {
+
+    use ottla_ids::Offset;
+
     use super::*;
     use crate::segment_file::Kind;
 
     #[test]
     fn entries_are_found_in_memory_and_on_disk_alike() {
         let directory = tempfile::tempdir().unwrap();
-        let file = SegmentFile::new(&Arc::from(directory.path()), 0, Kind::Offsets, false);
+        let file = SegmentFile::new(&Arc::from(directory.path()), Offset(0), Kind::Offsets, false);
         let path = file.path();
         let mut index = Index::active(file).unwrap();
         for n in 1..600u32 {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_files::Durability;
-use ottla_ids::LeaderEpoch;
+use ottla_ids::{LeaderEpoch, Offset};
 use uuid::Uuid;
 
 pub use self::append::AppendInfo;
@@ -46,7 +46,7 @@ pub struct Log {
     producers: ProducerState,
     snapshots: Snapshots,
     flushes: FlushState,
-    high_watermark: i64,
+    high_watermark: Offset,
     /// A sync failed, or a change of several files was cut short: what the disk holds is not known any more.
     health: Arc<Health>,
     /// Counts truncations and moves of the log's start: a compaction that began before one does not count. No two logs of a
@@ -77,14 +77,14 @@ impl Log {
     fn begin_in(path: &Path, topic_id: Uuid, config: Arc<LogConfig>) -> Result<Self, LogError> {
         directory::write_topic_id(path, topic_id)?;
         let path = Arc::from(path);
-        let mut segment = Segment::create_unsynced(&path, 0)?;
+        let mut segment = Segment::create_unsynced(&path, Offset::ZERO)?;
         // With many partitions, most of them are not written at the same time.
         segment.rest()?;
         let (epochs, _) = EpochCache::open(&path);
-        let segments = Segments::new(path, vec![segment], 0, 0);
+        let segments = Segments::new(path, vec![segment], Offset::ZERO, Offset::ZERO);
         Ok(Self::assemble(
             config,
-            Loaded::new(segments, epochs, FlushState::new(0, CutNote::default(), true)),
+            Loaded::new(segments, epochs, FlushState::new(Offset::ZERO, CutNote::default(), true)),
         ))
     }
 
@@ -137,12 +137,12 @@ impl Log {
     }
 
     /// First offset.
-    pub fn log_start_offset(&self) -> i64 {
+    pub fn log_start_offset(&self) -> Offset {
         self.segments.log_start_offset()
     }
 
     /// Next offset.
-    pub fn end_offset(&self) -> i64 {
+    pub fn end_offset(&self) -> Offset {
         self.segments.end_offset()
     }
 
@@ -161,9 +161,9 @@ impl Log {
     /// larger if `at_least_one`.
     pub fn read(
         &self,
-        offset: i64,
+        offset: Offset,
         bytes_max: usize,
-        until: i64,
+        until: Offset,
         at_least_one: bool,
     ) -> Result<ReadSlice, LogError> {
         self.segments.read(offset, bytes_max, until, at_least_one)
@@ -202,14 +202,14 @@ impl Log {
     }
 
     /// The high watermark has moved: transactions that end before it are stable.
-    pub fn update_high_watermark(&mut self, high_watermark: i64) {
+    pub fn update_high_watermark(&mut self, high_watermark: Offset) {
         self.high_watermark = high_watermark;
         self.producers.set_high_watermark(high_watermark);
     }
 
     /// End of what consumers with read_committed can see. If some records of a transaction were deleted, only the
     /// remaining ones count.
-    pub fn last_stable_offset(&self, high_watermark: i64) -> i64 {
+    pub fn last_stable_offset(&self, high_watermark: Offset) -> Offset {
         let first = self.producers.first_unstable_offset().map(|first| first.max(self.log_start_offset()));
         first.map_or(high_watermark, |first| first.min(high_watermark))
     }
@@ -217,7 +217,7 @@ impl Log {
     // --- leader epochs ---
 
     /// Starts a new leader epoch at an offset.
-    pub fn begin_leader_epoch(&mut self, epoch: LeaderEpoch, start: i64) {
+    pub fn begin_leader_epoch(&mut self, epoch: LeaderEpoch, start: Offset) {
         self.epochs.begin(epoch, start);
     }
 
@@ -239,36 +239,36 @@ impl Log {
     }
 
     /// The epochs that began before the end of the log, each with its first offset, in order.
-    pub fn epoch_starts(&self) -> Vec<(LeaderEpoch, i64)> {
+    pub fn epoch_starts(&self) -> Vec<(LeaderEpoch, Offset)> {
         self.epochs.before(self.end_offset())
     }
 
     /// Epoch of an offset.
-    pub fn epoch_for_offset(&self, offset: i64) -> Option<LeaderEpoch> {
+    pub fn epoch_for_offset(&self, offset: Offset) -> Option<LeaderEpoch> {
         self.epochs.epoch_for_offset(offset)
     }
 
     /// Largest epoch that is not larger than the given one, and its end.
-    pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, i64)> {
+    pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
         self.epochs.end_offset(epoch, self.end_offset())
     }
 
     /// Start of the first epoch after the given one that has records in this log.
-    pub fn start_of_next_epoch(&self, epoch: LeaderEpoch) -> Option<i64> {
+    pub fn start_of_next_epoch(&self, epoch: LeaderEpoch) -> Option<Offset> {
         self.epochs.start_of_next(epoch)
     }
 
     // --- tiered storage ---
 
     /// What a log has to know about the records before an offset if it does not have them.
-    pub fn past_at(&mut self, offset: i64) -> Result<Past, LogError> {
+    pub fn past_at(&mut self, offset: Offset) -> Result<Past, LogError> {
         let producers = snapshot::encode(&self.snapshots.producers_at(&self.segments, offset)?);
         let producers = producers.map_err(|reason| LogError::corrupt(self.directory(), 0, reason))?;
         Ok(Past { producers: producers.into(), epochs: self.epochs.before(offset) })
     }
 
     /// Deletes all records and starts again at an offset, with what [`Self::past_at`] gave for that offset.
-    pub fn start_after(&mut self, past: &Past, offset: i64) -> Result<(), LogError> {
+    pub fn start_after(&mut self, past: &Past, offset: Offset) -> Result<(), LogError> {
         self.truncate_fully_and_start_at(offset)?;
         self.epochs.replace(&past.epochs)?;
         // Nothing here could build it again.
@@ -290,13 +290,13 @@ impl Log {
 
     /// The first offset that no pass has seen, by an entry of `cleaner-offset-checkpoint`. The entry may be older than a truncation, and
     /// then it would take new records for old ones.
-    pub fn first_dirty(&self, checkpoint: i64) -> i64 {
+    pub fn first_dirty(&self, checkpoint: Offset) -> Offset {
         self.compaction.first_dirty(checkpoint)
     }
 
     /// How much there is to compact. `first_dirty` is the log's entry in `cleaner-offset-checkpoint`; none: nothing was ever
     /// compacted.
-    pub fn cleanable(&self, first_dirty: Option<i64>, now_ms: i64) -> Result<Cleanable, LogError> {
+    pub fn cleanable(&self, first_dirty: Option<Offset>, now_ms: i64) -> Result<Cleanable, LogError> {
         let first_dirty = self.first_dirty(first_dirty.unwrap_or(self.log_start_offset()));
         let stable_offset = self.last_stable_offset(self.high_watermark);
         Cleanable::of(&self.segments, &self.config, first_dirty, stable_offset, now_ms)

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
+use ottla_ids::Offset;
 use ottla_wire::records::BatchHeader;
 
 use crate::error::LogError;
@@ -23,14 +24,14 @@ pub struct KnownBatch {
     /// Sequence of its last record.
     pub last_sequence: i32,
     /// Offset of its last record.
-    pub last_offset: i64,
+    pub last_offset: Offset,
     /// Its last offset less its first.
     pub offset_delta: i32,
 }
 
 impl KnownBatch {
     /// Offset of its first record.
-    pub fn first_offset(&self) -> i64 {
+    pub fn first_offset(&self) -> Offset {
         self.last_offset - i64::from(self.offset_delta)
     }
 }
@@ -45,13 +46,13 @@ pub struct Producer {
     /// Of the last marker; -1: none yet.
     pub coordinator_epoch: i32,
     /// Where its open transaction began.
-    pub transaction_start: Option<i64>,
+    pub transaction_start: Option<Offset>,
     /// Timestamp of the last batch that it wrote. Clients choose it, so it does not say who is silent.
     pub timestamp: i64,
     /// When [`ProducerState::expire`] first found that it had not written since the check before. [`i64::MAX`]: it has.
     pub silent_since_ms: i64,
     /// Offset of the last record that it wrote, or of its last marker. -1: unknown since the last start.
-    pub last_offset: i64,
+    pub last_offset: Offset,
 }
 
 impl Producer {
@@ -64,7 +65,7 @@ impl Producer {
             transaction_start: None,
             timestamp: header.max_timestamp,
             silent_since_ms: i64::MAX,
-            last_offset: header.last_offset(),
+            last_offset: Offset(header.last_offset()),
         }
     }
 }
@@ -86,9 +87,9 @@ pub struct ProducerState {
     /// Those without an open transaction.
     remembered: Remembered,
     /// Open transactions by their first offset.
-    open: BTreeMap<i64, i64>,
+    open: BTreeMap<Offset, i64>,
     /// Ended transactions whose marker is not committed yet: first offset to the marker's.
-    unreplicated: BTreeMap<i64, i64>,
+    unreplicated: BTreeMap<Offset, Offset>,
 }
 
 impl Default for ProducerState {
@@ -219,16 +220,16 @@ impl ProducerState {
             producer.batches.push_back(KnownBatch {
                 first_sequence: header.base_sequence,
                 last_sequence: header.last_sequence(),
-                last_offset: header.last_offset(),
+                last_offset: Offset(header.last_offset()),
                 offset_delta: header.last_offset_delta,
             });
         }
         producer.timestamp = header.max_timestamp;
         producer.silent_since_ms = i64::MAX;
-        producer.last_offset = header.last_offset();
+        producer.last_offset = Offset(header.last_offset());
         if header.is_transactional() && producer.transaction_start.is_none() {
-            producer.transaction_start = Some(header.base_offset);
-            self.open.insert(header.base_offset, header.producer_id);
+            producer.transaction_start = Some(Offset(header.base_offset));
+            self.open.insert(Offset(header.base_offset), header.producer_id);
         }
         if self.producers.len() > known_before {
             self.forget_surplus();
@@ -256,7 +257,7 @@ impl ProducerState {
             return;
         }
         let idle = self.producers.values().filter(|producer| producer.transaction_start.is_none());
-        let mut offsets: Vec<i64> = idle.map(|producer| producer.last_offset).collect();
+        let mut offsets: Vec<Offset> = idle.map(|producer| producer.last_offset).collect();
         let surplus = offsets.len().saturating_sub(producers_max - producers_max / 4);
         if let Some(last) = surplus.checked_sub(1) {
             let forgotten_until = *offsets.select_nth_unstable(last).1;
@@ -275,7 +276,7 @@ impl ProducerState {
         commit: bool,
         coordinator_epoch: i32,
     ) -> Option<Aborted> {
-        let offset = header.last_offset();
+        let offset = Offset(header.last_offset());
         let producer =
             self.producers.entry(header.producer_id).or_insert_with(|| Box::new(Producer::new(header)));
         if header.producer_epoch > producer.epoch {
@@ -295,7 +296,7 @@ impl ProducerState {
         let first_offset = first_offset?;
         self.unreplicated.insert(first_offset, offset);
         // As Kafka has it: where the next transaction that is still open begins, or else behind the marker.
-        let last_stable_offset = self.open.keys().next().copied().unwrap_or(offset + 1);
+        let last_stable_offset = self.open.keys().next().copied().unwrap_or(offset.next());
         (!commit).then_some(Aborted {
             producer_id: header.producer_id,
             first_offset,
@@ -305,14 +306,14 @@ impl ProducerState {
     }
 
     /// The first offset that belongs to a transaction that is open, or whose end is not committed.
-    pub fn first_unstable_offset(&self) -> Option<i64> {
+    pub fn first_unstable_offset(&self) -> Option<Offset> {
         let open = self.open.keys().next();
         let unreplicated = self.unreplicated.keys().next();
         open.into_iter().chain(unreplicated).min().copied()
     }
 
     /// Markers below the high watermark are committed.
-    pub fn set_high_watermark(&mut self, high_watermark: i64) {
+    pub fn set_high_watermark(&mut self, high_watermark: Offset) {
         self.unreplicated.retain(|_, last| *last >= high_watermark);
     }
 
@@ -408,7 +409,7 @@ mod tests {
         let Verdict::Duplicate(known) = state.check(&batch(1, 0, 30, 10, 99)).unwrap() else {
             panic!("not known")
         };
-        assert_eq!(known.first_offset(), 30);
+        assert_eq!(known.first_offset(), Offset(30));
         assert!(matches!(
             state.check(&batch(1, 0, 10, 10, 99)),
             Err(LogError::OutOfOrderSequence { last: 69, .. })

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_ids::Offset;
 use ottla_wire::records::{Batch, BatchHeader, BatchSlices, HEADER_BYTES};
 
 use crate::error::LogError;
@@ -27,7 +28,7 @@ pub struct ReadSlice {
     /// Bytes; 0: there is nothing.
     pub length: usize,
     /// The offset behind the last record of the slice, at most.
-    pub next_offset_max: i64,
+    pub next_offset_max: Offset,
 }
 
 impl ReadSlice {
@@ -40,7 +41,7 @@ impl ReadSlice {
 
     /// Shortens a list of aborted transactions (producer id, first offset), so that it is much smaller than the slice. Any number of
     /// transactions can begin before a slice and end after it, but a reader only needs those of the producers in it.
-    pub fn drop_unrelated(&self, aborted: &mut Vec<(i64, i64)>) -> std::io::Result<()> {
+    pub fn drop_unrelated(&self, aborted: &mut Vec<(i64, Offset)>) -> std::io::Result<()> {
         // Only a list with more entries than there can be batches is a reason to read them.
         if aborted.len() > FEW_ABORTED + self.length / HEADER_BYTES {
             let bytes = self.to_bytes()?;
@@ -58,9 +59,9 @@ impl Segments {
     /// See [`crate::Log::read`].
     pub(crate) fn read(
         &self,
-        offset: i64,
+        offset: Offset,
         bytes_max: usize,
-        until: i64,
+        until: Offset,
         at_least_one: bool,
     ) -> Result<ReadSlice, LogError> {
         if offset < self.log_start_offset() || offset > self.end_offset() {
@@ -81,7 +82,8 @@ impl Segments {
                 });
             }
             let found = segment.find(offset)?;
-            let Some((header, position)) = found.filter(|(header, _)| header.base_offset < until) else {
+            let Some((header, position)) = found.filter(|(header, _)| Offset(header.base_offset) < until)
+            else {
                 // Compaction, or the end of a segment: continue with the next one.
                 at += 1;
                 continue;
@@ -108,9 +110,9 @@ impl Segments {
         first: &BatchHeader,
         position: u64,
         bytes_max: usize,
-        until: i64,
+        until: Offset,
         at_least_one: bool,
-    ) -> Result<(u64, i64), LogError> {
+    ) -> Result<(u64, Offset), LogError> {
         let segment_end = self.all().get(at + 1).map_or(self.end_offset(), Segment::base_offset);
         // Where the readable part of this segment ends.
         let (readable_end, readable_next) = if until >= segment_end {
@@ -118,7 +120,7 @@ impl Segments {
         } else {
             segment
                 .find(until)?
-                .map_or((segment.size(), segment_end), |(header, at)| (at, header.base_offset))
+                .map_or((segment.size(), segment_end), |(header, at)| (at, Offset(header.base_offset)))
         };
         if readable_end - position <= bytes_max as u64 {
             return Ok((readable_end, readable_next));
@@ -128,13 +130,13 @@ impl Segments {
             return Ok((cut.min(readable_end), next.min(readable_next)));
         }
         if at_least_one {
-            return Ok((position + first.total_length() as u64, first.next_offset()));
+            return Ok((position + first.total_length() as u64, Offset(first.next_offset())));
         }
-        Ok((position, first.base_offset))
+        Ok((position, Offset(first.base_offset)))
     }
 
     /// Aborted transactions that have records in a range of offsets.
-    pub fn aborted_transactions(&self, from: i64, to: i64) -> Result<Vec<Aborted>, LogError> {
+    pub fn aborted_transactions(&self, from: Offset, to: Offset) -> Result<Vec<Aborted>, LogError> {
         let mut found = Vec::new();
         for segment in &self.all()[self.index_of(from)..] {
             for aborted in segment.transactions.read_from(from)? {

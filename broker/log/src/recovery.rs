@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use ottla_ids::LeaderEpoch;
+use ottla_ids::{LeaderEpoch, Offset};
 
 use crate::batch_reader::BatchReader;
 use crate::compaction::finish_swaps;
@@ -31,11 +31,11 @@ const PROGRESS_BYTES: u64 = 16 << 20;
 #[derive(Debug, Clone, Copy, Default)]
 pub struct OpenOptions {
     /// Everything before this offset was synced.
-    pub recovery_point: i64,
+    pub recovery_point: Offset,
     /// The last stop was a clean one.
     pub clean_shutdown: bool,
     /// First offset.
-    pub log_start_offset: i64,
+    pub log_start_offset: Offset,
     /// Wall clock.
     pub now_ms: i64,
     /// Damage before the recovery point, or a data file that is missing there, is [`LogError::Damaged`], and nothing is truncated: those
@@ -64,7 +64,7 @@ pub struct LoadReport {
     pub removed_segments: usize,
     /// Where the log was cut because of damage. Before the recovery point this is no torn tail: the disk has lost what it said
     /// it had, and the replica must get it from elsewhere.
-    pub cut_at: Option<i64>,
+    pub cut_at: Option<Offset>,
     /// The log ends before what was on disk once.
     pub is_short: bool,
     /// The broker crashed before it had flushed any record, and the data file is still there. A power failure may have emptied it.
@@ -78,7 +78,7 @@ pub(crate) struct Loaded {
     pub(crate) producers: ProducerState,
     pub(crate) snapshots: Snapshots,
     pub(crate) flushes: FlushState,
-    pub(crate) high_watermark: i64,
+    pub(crate) high_watermark: Offset,
 }
 
 impl Loaded {
@@ -90,12 +90,12 @@ impl Loaded {
             producers: ProducerState::default(),
             snapshots: Snapshots::default(),
             flushes,
-            high_watermark: 0,
+            high_watermark: Offset::ZERO,
         }
     }
 
     /// Removes all records, because the log starts behind them.
-    fn start_at(&mut self, offset: i64) -> Result<(), LogError> {
+    fn start_at(&mut self, offset: Offset) -> Result<(), LogError> {
         let Self { segments, epochs, producers, snapshots, flushes, high_watermark } = self;
         *high_watermark = offset;
         Truncation { segments, epochs, producers, snapshots, flushes }.start_at(offset)
@@ -114,8 +114,9 @@ pub(crate) fn load(
     let cut_note = if options.clean_shutdown { None } else { cut_note::read(directory)? };
     let recovery_point = cut_note.map_or(options.recovery_point, |note| note.min(options.recovery_point));
     let mut bases = files.bases.clone();
-    report.was_never_flushed = !options.clean_shutdown && options.recovery_point <= 0 && bases == [0];
-    let synced_offset = if options.clean_shutdown { i64::MAX } else { recovery_point };
+    report.was_never_flushed =
+        !options.clean_shutdown && options.recovery_point <= Offset::ZERO && bases == [Offset::ZERO];
+    let synced_offset = if options.clean_shutdown { Offset::MAX } else { recovery_point };
     let missing =
         segment_list::first_missing(directory, &list, &bases, options.log_start_offset, synced_offset)?;
     if let Some(missing) = missing {
@@ -143,27 +144,27 @@ pub(crate) fn load(
         segments.push(Segment::open(directory, base)?);
     }
     if segments.is_empty() {
-        segments.push(Segment::create(directory, options.log_start_offset.max(0))?);
+        segments.push(Segment::create(directory, options.log_start_offset.max(Offset::ZERO))?);
     }
     let (epochs, has_epochs) = EpochCache::open(directory);
-    let first = segments.first().map_or(0, Segment::base_offset);
+    let first = segments.first().map_or(Offset::ZERO, Segment::base_offset);
     let start = options.log_start_offset.max(first);
     let mut epochs_found = Vec::new();
-    let mut snapshots_until = lost_aborts.unwrap_or(i64::MAX);
+    let mut snapshots_until = lost_aborts.unwrap_or(Offset::MAX);
     if options.clean_shutdown {
         cut_note::remove(directory)?;
     } else {
         // The transaction indexes from this segment on are built again, because later snapshots do not contain their aborted
         // transactions.
         let unflushed = &segments[index_of(&segments, recovery_point)..];
-        snapshots_until = snapshots_until.min(unflushed.first().map_or(0, Segment::base_offset));
+        snapshots_until = snapshots_until.min(unflushed.first().map_or(Offset::ZERO, Segment::base_offset));
         progress.bytes_to_check.fetch_add(unflushed.iter().map(Segment::size).sum(), Ordering::Relaxed);
         let mut recovery =
             Recovery { directory, segments: &mut segments, recovery_point, report: &mut report };
         epochs_found = recovery.run(options.keeps_damage, progress)?;
     }
     restore_indexes(&mut segments)?;
-    let end = segments.last_mut().map_or(Ok(0), |active| find_end(active, &mut report))?;
+    let end = segments.last_mut().map_or(Ok(Offset::ZERO), |active| find_end(active, &mut report))?;
     report.is_short = end < recovery_point;
     // Nobody knows whether it was ever synced: its names go with the next flush.
     let is_new = !options.clean_shutdown && options.recovery_point <= first;
@@ -187,7 +188,7 @@ pub(crate) fn load(
 struct Recovery<'a> {
     directory: &'a Path,
     segments: &'a mut Vec<Segment>,
-    recovery_point: i64,
+    recovery_point: Offset,
     report: &'a mut LoadReport,
 }
 
@@ -197,7 +198,7 @@ impl Recovery<'_> {
         &mut self,
         keeps_damage: bool,
         progress: &LoadProgress,
-    ) -> Result<Vec<(LeaderEpoch, i64)>, LogError> {
+    ) -> Result<Vec<(LeaderEpoch, Offset)>, LogError> {
         let mut epochs = Vec::new();
         let mut at = index_of(self.segments, self.recovery_point);
         while at < self.segments.len() {
@@ -264,7 +265,7 @@ pub(crate) fn restore_indexes(segments: &mut [Segment]) -> Result<(), LogError> 
     let inactive = segments.len().saturating_sub(1);
     for (at, segment) in segments.iter_mut().enumerate() {
         let is_there = segment.offsets.path().exists() && segment.times.path().exists();
-        let has_times = at == inactive || segment.size() == 0 || segment.max_timestamp_offset >= 0;
+        let has_times = at == inactive || segment.size() == 0 || segment.max_timestamp_offset.is_known();
         if is_there && has_times {
             continue;
         }
@@ -278,7 +279,7 @@ pub(crate) fn restore_indexes(segments: &mut [Segment]) -> Result<(), LogError> 
 }
 
 /// Walks from the active segment's last index entry to its end, and returns the end offset.
-pub(crate) fn find_end(active: &mut Segment, report: &mut LoadReport) -> Result<i64, LogError> {
+pub(crate) fn find_end(active: &mut Segment, report: &mut LoadReport) -> Result<Offset, LogError> {
     active.activate()?;
     let base = active.base_offset();
     let file = active.file()?;
@@ -293,9 +294,9 @@ pub(crate) fn find_end(active: &mut Segment, report: &mut LoadReport) -> Result<
     while let Some((header, _)) = headers.advance_complete(active)? {
         if header.max_timestamp > active.max_timestamp && header.record_count > 0 {
             active.max_timestamp = header.max_timestamp;
-            active.max_timestamp_offset = header.last_offset();
+            active.max_timestamp_offset = Offset(header.last_offset());
         }
-        end = header.next_offset();
+        end = Offset(header.next_offset());
     }
     if headers.position() < active.size() {
         // A copied or damaged directory with a marker of a clean stop: what is not a batch cannot be served.
@@ -318,7 +319,7 @@ fn repair_epochs(epochs: &mut EpochCache, has_epochs: bool, segments: &Segments)
         while let Some((header, _)) = headers.advance(segment)? {
             let epoch = LeaderEpoch(header.partition_leader_epoch);
             if found.last().is_none_or(|(last, _)| *last < epoch) {
-                found.push((epoch, header.base_offset));
+                found.push((epoch, Offset(header.base_offset)));
             }
         }
     }
@@ -342,8 +343,8 @@ fn finish_all_swaps(directory: &Path) -> Result<Files, LogError> {
 /// The last ones go first, so after a crash, it is still the first one that is missing.
 fn remove_behind(
     directory: &Path,
-    bases: &mut Vec<i64>,
-    missing: i64,
+    bases: &mut Vec<Offset>,
+    missing: Offset,
     report: &mut LoadReport,
 ) -> Result<(), LogError> {
     report.cut_at = Some(missing);
@@ -355,7 +356,7 @@ fn remove_behind(
     }
     tracing::warn!(
         directory = %directory.display(),
-        missing,
+        missing = missing.0,
         truncated_bytes = report.truncated_bytes,
         removed_segments = report.removed_segments,
         "truncated the log at a missing data file"
@@ -380,20 +381,20 @@ fn tidy(found: &Files) -> Result<(), LogError> {
 #[derive(Debug, Default)]
 struct Files {
     /// Of data files, rising.
-    bases: Vec<i64>,
+    bases: Vec<Offset>,
     /// Of data files that compaction was about to put into their place, rising.
-    swaps: Vec<i64>,
+    swaps: Vec<Offset>,
     has_index_swaps: bool,
-    indexes: Vec<(i64, PathBuf)>,
+    indexes: Vec<(Offset, PathBuf)>,
     /// To be removed; indexes to be swapped are among them, once no data file is.
     leftovers: Vec<PathBuf>,
 }
 
 impl Files {
-    fn first_without_index(&self) -> Option<i64> {
+    fn first_without_index(&self) -> Option<Offset> {
         let offset_indexes =
             self.indexes.iter().filter(|(_, path)| path.extension().is_some_and(|it| it == "index"));
-        let indexed: HashSet<i64> = offset_indexes.map(|(base, _)| *base).collect();
+        let indexed: HashSet<Offset> = offset_indexes.map(|(base, _)| *base).collect();
         self.bases.iter().copied().find(|base| !indexed.contains(base))
     }
 }
@@ -412,7 +413,7 @@ fn list(directory: &Path) -> Result<Files, LogError> {
             files.leftovers.push(entry.path());
             continue;
         }
-        let Ok(base) = stem.parse::<i64>() else { continue };
+        let Ok(base) = stem.parse().map(Offset) else { continue };
         match extension {
             "log" => files.bases.push(base),
             "index" | "timeindex" | "txnindex" => files.indexes.push((base, entry.path())),
@@ -434,9 +435,9 @@ fn list(directory: &Path) -> Result<Files, LogError> {
 fn check_segment(
     segment: &mut Segment,
     report: &mut LoadReport,
-    epochs: &mut Vec<(LeaderEpoch, i64)>,
+    epochs: &mut Vec<(LeaderEpoch, Offset)>,
     progress: &LoadProgress,
-) -> Result<(u64, i64, Option<String>), LogError> {
+) -> Result<(u64, Offset, Option<String>), LogError> {
     segment.activate()?;
     segment.reset_indexes()?;
     let file = segment.file()?;
@@ -447,7 +448,7 @@ fn check_segment(
     let mut reason = None;
     let mut told = 0;
     // The base offset lies outside the checksum; beyond this it cannot be of this segment.
-    let offset_max = segment.base_offset().saturating_add(i64::from(i32::MAX));
+    let offset_max = Offset(segment.base_offset().0.saturating_add(i64::from(i32::MAX)));
     loop {
         let header = match reader.advance() {
             Ok(Some(header)) => header,
@@ -458,7 +459,9 @@ fn check_segment(
             }
             Err(error) => return Err(error),
         };
-        if !(next_offset..=offset_max).contains(&header.base_offset) || header.last_offset() > offset_max {
+        if !(next_offset..=offset_max).contains(&Offset(header.base_offset))
+            || Offset(header.last_offset()) > offset_max
+        {
             reason = Some(reader.corrupt("the offsets of the batch are out of order".to_owned()).to_string());
             break;
         }
@@ -466,9 +469,9 @@ fn check_segment(
         segment.note(&header, reader.position(), 4096)?;
         let epoch = LeaderEpoch(header.partition_leader_epoch);
         if epochs.last().is_none_or(|(last, _)| *last < epoch) {
-            epochs.push((epoch, header.base_offset));
+            epochs.push((epoch, Offset(header.base_offset)));
         }
-        next_offset = header.next_offset();
+        next_offset = Offset(header.next_offset());
         valid = reader.position() + header.total_length() as u64;
         if valid - told >= PROGRESS_BYTES {
             progress.bytes_checked.fetch_add(valid - told, Ordering::Relaxed);

@@ -4,6 +4,8 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ottla_ids::Offset;
+
 use crate::config::LogConfig;
 use crate::epoch_cache::EpochCache;
 use crate::error::LogError;
@@ -22,14 +24,14 @@ pub struct DeletionTicket {
     file: File,
     generation: u64,
     /// Where the first segment that stays begins.
-    first_left: i64,
+    first_left: Offset,
     is_synced: bool,
 }
 
 impl DeletionTicket {
     /// Prepares the deletion of the segments before an offset: saves the state of their producers, and removes the list of segments.
     pub(crate) fn prepare(
-        first_left: i64,
+        first_left: Offset,
         generation: u64,
         config: &LogConfig,
         segments: &mut Segments,
@@ -74,14 +76,14 @@ pub(crate) struct Retention<'a> {
 
 impl Retention<'_> {
     /// Whether all records are old. The active segment can only go when another one is written to.
-    pub(crate) fn needs_roll(&self, now_ms: i64, high_watermark: i64) -> bool {
+    pub(crate) fn needs_roll(&self, now_ms: i64, high_watermark: Offset) -> bool {
         self.config.deletes
             && self.segments.active().is_some_and(|active| self.is_expired(active, now_ms))
             && self.segments.end_offset() <= high_watermark
     }
 
     /// Where the first segment that stays begins. `None`: all of them stay.
-    pub(crate) fn first_left(&self, now_ms: i64, high_watermark: i64) -> Option<i64> {
+    pub(crate) fn first_left(&self, now_ms: i64, high_watermark: Offset) -> Option<Offset> {
         let mut bytes_left = self.segments.size_bytes();
         let is_passed = |pair: &&[Segment]| {
             let next = pair[1].base_offset();
@@ -134,14 +136,14 @@ impl Retention<'_> {
             directory = %self.segments.directory().display(),
             segments = gone,
             bytes,
-            log_start_offset = self.segments.log_start_offset(),
-            "deleted old segments"
+            log_start_offset = self.segments.log_start_offset().0,
+        "deleted old segments"
         );
         self.forget_first_epochs()?;
         result.and(self.segments.list().update()).map(|()| renamed)
     }
 
-    pub(crate) fn increment_log_start_offset(&mut self, offset: i64) -> Result<(), LogError> {
+    pub(crate) fn increment_log_start_offset(&mut self, offset: Offset) -> Result<(), LogError> {
         if offset > self.segments.log_start_offset() {
             *self.generation += 1;
             self.segments.set_log_start_offset(offset);

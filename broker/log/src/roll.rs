@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use ottla_ids::Offset;
+
 use crate::config::LogConfig;
 use crate::remembered::{Remembered, SharedLimit};
 use crate::segments::Segments;
@@ -61,7 +63,7 @@ impl RollPolicy {
         segments: &Segments,
         config: &LogConfig,
         bytes: usize,
-        last_offset: i64,
+        last_offset: Offset,
         record_ms: i64,
     ) -> Roll {
         match segments.active().filter(|active| active.has_room(bytes, last_offset, config)) {

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use ottla_ids::Offset;
 use ottla_wire::records::{BatchHeader, HEADER_BYTES};
 use parking_lot::Mutex;
 
@@ -33,7 +34,7 @@ pub(crate) const DELETED: &str = ".deleted";
 /// The files of one segment.
 #[derive(Debug)]
 pub struct Segment {
-    base_offset: i64,
+    base_offset: Offset,
     data: SegmentFile,
     /// For a closed segment, the file is opened when somebody reads it, and stays open as long as it is needed.
     file: Mutex<Option<HeldFile>>,
@@ -46,14 +47,14 @@ pub struct Segment {
     pub(crate) transactions: TransactionIndex,
     /// Largest timestamp so far, and the last offset of its batch; -1 if unknown or none.
     pub(crate) max_timestamp: i64,
-    pub(crate) max_timestamp_offset: i64,
+    pub(crate) max_timestamp_offset: Offset,
     /// Timestamp of the first batch; `None` if the segment is empty or not read yet.
     pub(crate) first_timestamp: Option<i64>,
     bytes_since_index: usize,
 }
 
 /// Name of a file of the segment that begins at an offset.
-pub(crate) fn file_name(directory: &Path, base_offset: i64, extension: &str) -> PathBuf {
+pub(crate) fn file_name(directory: &Path, base_offset: Offset, extension: &str) -> PathBuf {
     directory.join(format!("{base_offset:020}.{extension}"))
 }
 
@@ -65,7 +66,7 @@ pub(crate) fn retired_name(path: &Path) -> PathBuf {
 }
 
 impl Segment {
-    fn new(directory: &Arc<Path>, base_offset: i64, is_cleaned: bool) -> Self {
+    fn new(directory: &Arc<Path>, base_offset: Offset, is_cleaned: bool) -> Self {
         let named = |kind| SegmentFile::new(directory, base_offset, kind, is_cleaned);
         Self {
             base_offset,
@@ -78,28 +79,28 @@ impl Segment {
             times: Index::inactive(named(Kind::Times)),
             transactions: TransactionIndex::new(named(Kind::Transactions)),
             max_timestamp: -1,
-            max_timestamp_offset: -1,
+            max_timestamp_offset: Offset::UNKNOWN,
             first_timestamp: None,
             bytes_since_index: 0,
         }
     }
 
     /// Creates a new active segment.
-    pub(crate) fn create(directory: &Arc<Path>, base_offset: i64) -> Result<Self, LogError> {
+    pub(crate) fn create(directory: &Arc<Path>, base_offset: Offset) -> Result<Self, LogError> {
         let segment = Self::create_unsynced(directory, base_offset)?;
         fs::sync_directory(directory)?;
         Ok(segment)
     }
 
     /// Does the same, but its names are not on disk until the directory is flushed.
-    pub(crate) fn create_unsynced(directory: &Arc<Path>, base_offset: i64) -> Result<Self, LogError> {
+    pub(crate) fn create_unsynced(directory: &Arc<Path>, base_offset: Offset) -> Result<Self, LogError> {
         let mut segment = Self::create_files(directory, base_offset, false)?;
         segment.is_active = true;
         Ok(segment)
     }
 
     /// Creates a segment for compaction, with names that nobody opens.
-    pub(crate) fn create_cleaned(directory: &Arc<Path>, base_offset: i64) -> Result<Self, LogError> {
+    pub(crate) fn create_cleaned(directory: &Arc<Path>, base_offset: Offset) -> Result<Self, LogError> {
         let mut segment = Self::create_files(directory, base_offset, true)?;
         // Always create it: then a single rename replaces the old file, and repeating the replacement does not lose
         // it.
@@ -117,7 +118,7 @@ impl Segment {
         fs::sync_path(&self.transactions.path())
     }
 
-    fn create_files(directory: &Arc<Path>, base_offset: i64, is_cleaned: bool) -> Result<Self, LogError> {
+    fn create_files(directory: &Arc<Path>, base_offset: Offset, is_cleaned: bool) -> Result<Self, LogError> {
         let mut segment = Self::new(directory, base_offset, is_cleaned);
         let file = fs::open(&segment.data)?;
         fs::set_length(&file, &segment.data, 0)?;
@@ -130,7 +131,7 @@ impl Segment {
     }
 
     /// Opens an existing segment. Its size is that of the file; nothing is read.
-    pub(crate) fn open(directory: &Arc<Path>, base_offset: i64) -> Result<Self, LogError> {
+    pub(crate) fn open(directory: &Arc<Path>, base_offset: Offset) -> Result<Self, LogError> {
         let mut segment = Self::new(directory, base_offset, false);
         segment.size =
             std::fs::metadata(segment.path()).map_err(LogError::io_at("cannot read", &segment.data))?.len();
@@ -169,7 +170,7 @@ impl Segment {
     }
 
     /// First offset.
-    pub fn base_offset(&self) -> i64 {
+    pub fn base_offset(&self) -> Offset {
         self.base_offset
     }
 
@@ -210,7 +211,7 @@ impl Segment {
     }
 
     /// Whether more bytes, up to an offset, still fit into this segment.
-    pub(crate) fn has_room(&self, bytes: usize, last_offset: i64, config: &LogConfig) -> bool {
+    pub(crate) fn has_room(&self, bytes: usize, last_offset: Offset, config: &LogConfig) -> bool {
         let is_near = last_offset - self.base_offset <= i64::from(i32::MAX);
         is_near && (self.size == 0 || self.size + bytes as u64 <= config.segment_bytes as u64)
     }
@@ -253,14 +254,14 @@ impl Segment {
         // Compaction leaves batches without records: there is nothing to find.
         if header.max_timestamp > self.max_timestamp && header.record_count > 0 {
             self.max_timestamp = header.max_timestamp;
-            self.max_timestamp_offset = header.last_offset();
+            self.max_timestamp_offset = Offset(header.last_offset());
         }
         let is_large = self.offsets.bytes() >= DENSE_INDEX_BYTES_MAX;
         if self.bytes_since_index
             > if is_large { interval_bytes.max(INDEX_INTERVAL_BYTES) } else { interval_bytes }
         {
             self.bytes_since_index = 0;
-            let relative = header.last_offset() - self.base_offset;
+            let relative = Offset(header.last_offset()) - self.base_offset;
             if let (Ok(relative_offset), Ok(position)) = (u32::try_from(relative), u32::try_from(position)) {
                 self.offsets.push(Position { relative_offset, position })?;
             }
@@ -320,7 +321,7 @@ impl Segment {
     }
 
     /// First batch that ends at or after an offset: its header and position.
-    pub(crate) fn find(&self, offset: i64) -> Result<Option<(BatchHeader, u64)>, LogError> {
+    pub(crate) fn find(&self, offset: Offset) -> Result<Option<(BatchHeader, u64)>, LogError> {
         let file = self.file()?;
         let relative = u32::try_from((offset - self.base_offset).max(0)).unwrap_or(u32::MAX);
         let near = self
@@ -332,7 +333,7 @@ impl Segment {
             .map_or(0, |entry| u64::from(entry.position));
         let mut headers = Headers::new(&file, near);
         while let Some((header, position)) = headers.advance(self)? {
-            if header.last_offset() >= offset {
+            if Offset(header.last_offset()) >= offset {
                 return Ok(Some((header, position)));
             }
         }
@@ -340,20 +341,25 @@ impl Segment {
     }
 
     /// Offset after the last batch.
-    pub(crate) fn end_offset(&self) -> Result<i64, LogError> {
+    pub(crate) fn end_offset(&self) -> Result<Offset, LogError> {
         let file = self.file()?;
         let near = self.offsets.last().filter(|entry| self.entry_fits(&file, *entry));
         let mut headers = Headers::new(&file, near.map_or(0, |entry| u64::from(entry.position)));
         let mut end = self.base_offset;
         while let Some((header, _)) = headers.advance(self)? {
-            end = header.next_offset();
+            end = Offset(header.next_offset());
         }
         Ok(end)
     }
 
     /// Where to cut at most `bytes_max` from a position on, without splitting a batch: the position after the last
     /// complete batch, and the offset of the next one (`end_offset` at the end of the segment).
-    pub(crate) fn cut(&self, from: u64, bytes_max: u64, end_offset: i64) -> Result<(u64, i64), LogError> {
+    pub(crate) fn cut(
+        &self,
+        from: u64,
+        bytes_max: u64,
+        end_offset: Offset,
+    ) -> Result<(u64, Offset), LogError> {
         if self.size - from <= bytes_max {
             return Ok((self.size, end_offset));
         }
@@ -366,14 +372,14 @@ impl Segment {
         let mut headers = Headers::new(&file, near.max(from));
         while let Some((header, position)) = headers.advance(self)? {
             if headers.position() > limit {
-                return Ok((position, header.base_offset));
+                return Ok((position, Offset(header.base_offset)));
             }
         }
         Ok((headers.position(), end_offset))
     }
 
     /// Truncates the data file and the indexes before an offset.
-    pub(crate) fn truncate(&mut self, position: u64, offset: i64) -> Result<(), LogError> {
+    pub(crate) fn truncate(&mut self, position: u64, offset: Offset) -> Result<(), LogError> {
         let file = self.file()?;
         fs::set_length(&file, &self.data, position)?;
         fs::sync(&file, &self.data)?;
@@ -385,7 +391,8 @@ impl Segment {
         self.transactions.truncate(offset)?;
         let last = self.times.last();
         self.max_timestamp = last.map_or(-1, |last| last.timestamp);
-        self.max_timestamp_offset = last.map_or(-1, |last| base + i64::from(last.relative_offset));
+        self.max_timestamp_offset =
+            last.map_or(Offset::UNKNOWN, |last| base + i64::from(last.relative_offset));
         self.first_timestamp = self.header_at(&file, 0)?.map(|header| header.max_timestamp);
         self.bytes_since_index = 0;
         // Batches after the last entry of the time index.
@@ -393,7 +400,7 @@ impl Segment {
         while let Some((header, _)) = headers.advance(self)? {
             if header.max_timestamp > self.max_timestamp && header.record_count > 0 {
                 self.max_timestamp = header.max_timestamp;
-                self.max_timestamp_offset = header.last_offset();
+                self.max_timestamp_offset = Offset(header.last_offset());
             }
         }
         Ok(())
@@ -411,7 +418,7 @@ impl Segment {
         self.offsets.reset()?;
         self.times.reset()?;
         self.max_timestamp = -1;
-        self.max_timestamp_offset = -1;
+        self.max_timestamp_offset = Offset::UNKNOWN;
         self.first_timestamp = None;
         self.bytes_since_index = 0;
         Ok(())
@@ -437,8 +444,8 @@ impl Segment {
         let position = u64::from(entry.position);
         let offset = self.base_offset + i64::from(entry.relative_offset);
         matches!(self.header_at(file, position), Ok(Some(header))
-            if header.base_offset >= self.base_offset
-                && header.base_offset <= offset
+            if Offset(header.base_offset) >= self.base_offset
+                && Offset(header.base_offset) <= offset
                 && position + header.total_length() as u64 <= self.size)
     }
 
@@ -494,7 +501,7 @@ impl Segment {
     }
 
     /// Deletes the files of a segment that could not be completed.
-    pub(crate) fn remove_files(directory: &Path, base_offset: i64) -> Result<(), LogError> {
+    pub(crate) fn remove_files(directory: &Path, base_offset: Offset) -> Result<(), LogError> {
         for extension in ["log", "index", "timeindex", "txnindex"] {
             fs::remove(&file_name(directory, base_offset, extension))?;
         }

@@ -5,6 +5,8 @@ use std::borrow::Cow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ottla_ids::Offset;
+
 use crate::segment::{CLEANED, file_name};
 
 /// Something that stands for a path.
@@ -49,14 +51,14 @@ impl Kind {
 #[derive(Debug, Clone)]
 pub(crate) struct SegmentFile {
     directory: Arc<Path>,
-    base_offset: i64,
+    base_offset: Offset,
     kind: Kind,
     /// It has the name that nobody opens, see [`CLEANED`].
     is_cleaned: bool,
 }
 
 impl SegmentFile {
-    pub(crate) fn new(directory: &Arc<Path>, base_offset: i64, kind: Kind, is_cleaned: bool) -> Self {
+    pub(crate) fn new(directory: &Arc<Path>, base_offset: Offset, kind: Kind, is_cleaned: bool) -> Self {
         Self { directory: Arc::clone(directory), base_offset, kind, is_cleaned }
     }
 

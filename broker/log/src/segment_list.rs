@@ -12,6 +12,8 @@
 
 use std::path::Path;
 
+use ottla_ids::Offset;
+
 use crate::error::LogError;
 use crate::fs;
 use crate::segment::{Segment, file_name};
@@ -24,7 +26,7 @@ const LINE_BYTES: usize = 72;
 /// What the list says of a segment.
 #[derive(Debug, Clone, Copy)]
 struct Entry {
-    base_offset: i64,
+    base_offset: Offset,
     /// Of the data file; 0 for the active segment, which can still be truncated.
     data_bytes: u64,
     /// Of the transaction index. A segment without aborted transactions has none, so nothing else shows that it is missing.
@@ -42,7 +44,7 @@ impl Entry {
     fn parse(line: &[u8]) -> Option<Self> {
         let mut numbers = std::str::from_utf8(line).ok()?.split(' ');
         let entry = Self {
-            base_offset: numbers.next()?.parse().ok()?,
+            base_offset: Offset(numbers.next()?.parse().ok()?),
             data_bytes: numbers.next()?.parse().ok()?,
             aborted_bytes: numbers.next()?.parse().ok()?,
         };
@@ -86,10 +88,10 @@ fn parse(list: &[u8]) -> Vec<Entry> {
 pub(crate) fn first_missing(
     directory: &Path,
     list: &[u8],
-    found: &[i64],
-    log_start_offset: i64,
-    synced_offset: i64,
-) -> Result<Option<i64>, LogError> {
+    found: &[Offset],
+    log_start_offset: Offset,
+    synced_offset: Offset,
+) -> Result<Option<Offset>, LogError> {
     let (listed, Some(&last)) = (parse(list), found.last()) else { return Ok(None) };
     for (at, entry) in listed.iter().enumerate() {
         let (base, end) = (entry.base_offset, listed.get(at + 1).map_or(last, |next| next.base_offset));
@@ -107,7 +109,7 @@ pub(crate) fn first_missing(
 }
 
 /// The first segment whose transaction index has lost entries.
-pub(crate) fn first_with_lost_aborts(directory: &Path, list: &[u8], found: &[i64]) -> Option<i64> {
+pub(crate) fn first_with_lost_aborts(directory: &Path, list: &[u8], found: &[Offset]) -> Option<Offset> {
     let has_lost = |entry: &Entry| {
         entry.aborted_bytes > 0
             && found.binary_search(&entry.base_offset).is_ok()

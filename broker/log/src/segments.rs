@@ -4,6 +4,8 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
+use ottla_ids::Offset;
+
 use crate::error::LogError;
 use crate::fs;
 use crate::segment::Segment;
@@ -13,9 +15,9 @@ use crate::segment_list::{ListState, SegmentList};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SegmentSummary {
     /// Its first offset.
-    pub base_offset: i64,
+    pub base_offset: Offset,
     /// The first offset of the next segment, or the end of the log.
-    pub end_offset: i64,
+    pub end_offset: Offset,
     /// The size of its data file.
     pub size_bytes: u64,
     /// The time from which its age counts, in milliseconds since 1970.
@@ -30,12 +32,12 @@ pub struct Segments {
     /// Sorted by base offset and never empty.
     all: Vec<Segment>,
     list: ListState,
-    log_start_offset: i64,
-    end_offset: i64,
+    log_start_offset: Offset,
+    end_offset: Offset,
 }
 
 /// Index of the segment that would hold an offset.
-pub(crate) fn index_of(segments: &[Segment], offset: i64) -> usize {
+pub(crate) fn index_of(segments: &[Segment], offset: Offset) -> usize {
     segments.partition_point(|segment| segment.base_offset() <= offset).saturating_sub(1)
 }
 
@@ -43,8 +45,8 @@ impl Segments {
     pub(crate) fn new(
         directory: Arc<Path>,
         all: Vec<Segment>,
-        log_start_offset: i64,
-        end_offset: i64,
+        log_start_offset: Offset,
+        end_offset: Offset,
     ) -> Self {
         Self { directory, all, list: ListState::default(), log_start_offset, end_offset }
     }
@@ -53,11 +55,11 @@ impl Segments {
         &self.directory
     }
 
-    pub(crate) fn log_start_offset(&self) -> i64 {
+    pub(crate) fn log_start_offset(&self) -> Offset {
         self.log_start_offset
     }
 
-    pub(crate) fn end_offset(&self) -> i64 {
+    pub(crate) fn end_offset(&self) -> Offset {
         self.end_offset
     }
 
@@ -83,18 +85,18 @@ impl Segments {
     }
 
     /// Index of the segment that would hold an offset.
-    pub(crate) fn index_of(&self, offset: i64) -> usize {
+    pub(crate) fn index_of(&self, offset: Offset) -> usize {
         index_of(&self.all, offset)
     }
 
     /// Where the segment begins that would hold an offset.
-    pub(crate) fn base_offset_of(&self, offset: i64) -> i64 {
-        self.all.get(self.index_of(offset)).map_or(0, Segment::base_offset)
+    pub(crate) fn base_offset_of(&self, offset: Offset) -> Offset {
+        self.all.get(self.index_of(offset)).map_or(Offset::ZERO, Segment::base_offset)
     }
 
     /// Where the first segment begins. The log start can be later.
-    pub(crate) fn first_base_offset(&self) -> i64 {
-        self.all.first().map_or(0, Segment::base_offset)
+    pub(crate) fn first_base_offset(&self) -> Offset {
+        self.all.first().map_or(Offset::ZERO, Segment::base_offset)
     }
 
     pub(crate) fn size_bytes(&self) -> u64 {
@@ -118,17 +120,17 @@ impl Segments {
     }
 
     /// The active segment has the records before this offset now.
-    pub(crate) fn extend_to(&mut self, end_offset: i64) {
+    pub(crate) fn extend_to(&mut self, end_offset: Offset) {
         self.end_offset = end_offset;
     }
 
     /// Moves the log start, at most to the end.
-    pub(crate) fn set_log_start_offset(&mut self, offset: i64) {
+    pub(crate) fn set_log_start_offset(&mut self, offset: Offset) {
         self.log_start_offset = offset.min(self.end_offset);
     }
 
     /// Begins a new active segment. After an error, call [`Self::undo_roll`].
-    pub(crate) fn roll(&mut self, base_offset: i64) -> Result<(), LogError> {
+    pub(crate) fn roll(&mut self, base_offset: Offset) -> Result<(), LogError> {
         let new = Segment::create(&self.directory, base_offset)?;
         self.all.last_mut().map_or(Ok(()), Segment::deactivate)?;
         self.all.push(new);
@@ -136,13 +138,13 @@ impl Segments {
     }
 
     /// Continues in the old segment if there is space again. An empty file in the middle would make recovery remove everything after it.
-    pub(crate) fn undo_roll(&mut self, base_offset: i64) -> Result<(), LogError> {
+    pub(crate) fn undo_roll(&mut self, base_offset: Offset) -> Result<(), LogError> {
         Segment::remove_files(&self.directory, base_offset)?;
         self.all.last_mut().map_or(Ok(()), Segment::activate)
     }
 
     /// Removes the batch that holds an offset, and all after it.
-    pub(crate) fn truncate_to(&mut self, offset: i64) -> Result<(), LogError> {
+    pub(crate) fn truncate_to(&mut self, offset: Offset) -> Result<(), LogError> {
         let count = self.all.len();
         if count > 1 && self.all.last().is_some_and(|last| last.base_offset() >= offset) {
             self.list().forget()?;
@@ -160,8 +162,8 @@ impl Segments {
             active.activate()?;
             // A follower gets the batch again.
             if let Some((header, position)) = active.find(offset)? {
-                active.truncate(position, header.base_offset)?;
-                self.end_offset = header.base_offset;
+                active.truncate(position, Offset(header.base_offset))?;
+                self.end_offset = Offset(header.base_offset);
             } else {
                 // Compaction took what was there. Segments end where the next one begins, or recovery sees a hole.
                 self.end_offset = active.end_offset()?;
@@ -181,7 +183,7 @@ impl Segments {
     }
 
     /// Creates the only segment.
-    pub(crate) fn start_at(&mut self, offset: i64) -> Result<(), LogError> {
+    pub(crate) fn start_at(&mut self, offset: Offset) -> Result<(), LogError> {
         self.all.push(Segment::create(&self.directory, offset)?);
         (self.log_start_offset, self.end_offset) = (offset, offset);
         Ok(())

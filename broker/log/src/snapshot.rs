@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use ottla_files::Durability;
+use ottla_ids::Offset;
 use ottla_wire::messages::Message;
 use ottla_wire::persisted::{ProducerSnapshot, producer_snapshot::ProducerEntry};
 
@@ -31,7 +32,7 @@ pub(crate) fn is_at_most(state: &ProducerState, bytes_max: u64) -> bool {
 }
 
 /// The name of the snapshot at an offset.
-pub(crate) fn path(directory: &Path, offset: i64) -> PathBuf {
+pub(crate) fn path(directory: &Path, offset: Offset) -> PathBuf {
     directory.join(format!("{offset:020}.snapshot"))
 }
 
@@ -48,12 +49,12 @@ pub(crate) fn encode(state: &ProducerState) -> Result<Vec<u8>, String> {
             producer_id,
             epoch: producer.epoch,
             last_sequence: batch.map_or(-1, |batch| batch.last_sequence),
-            last_offset: batch.map_or(-1, |batch| batch.last_offset),
+            last_offset: batch.map_or(Offset::UNKNOWN, |batch| batch.last_offset).0,
             offset_delta: batch.map_or(0, |batch| batch.offset_delta),
             // The same in all entries: Kafka skips those that are too old, and must not skip only the last.
             timestamp: producer.timestamp,
             coordinator_epoch: producer.coordinator_epoch,
-            current_txn_first_offset: producer.transaction_start.unwrap_or(-1),
+            current_txn_first_offset: producer.transaction_start.unwrap_or(Offset::UNKNOWN).0,
         };
         let without_batch = producer.batches.is_empty().then_some(None);
         producer.batches.iter().map(Some).chain(without_batch).map(entry)
@@ -102,7 +103,7 @@ pub fn read(path: &Path) -> Result<ProducerState, LogError> {
         let batch = KnownBatch {
             first_sequence: first_sequence(entry.last_sequence, entry.offset_delta),
             last_sequence: entry.last_sequence,
-            last_offset: entry.last_offset,
+            last_offset: Offset(entry.last_offset),
             offset_delta: entry.offset_delta,
         };
         let producer = Producer {
@@ -110,10 +111,10 @@ pub fn read(path: &Path) -> Result<ProducerState, LogError> {
             batches: if entry.last_offset < 0 { [].into() } else { [batch].into() },
             coordinator_epoch: entry.coordinator_epoch,
             transaction_start: (entry.current_txn_first_offset >= 0)
-                .then_some(entry.current_txn_first_offset),
+                .then_some(Offset(entry.current_txn_first_offset)),
             timestamp: entry.timestamp,
             silent_since_ms: i64::MAX,
-            last_offset: entry.last_offset,
+            last_offset: Offset(entry.last_offset),
         };
         state.restore(entry.producer_id, producer);
     }
@@ -128,7 +129,7 @@ fn first_sequence(last: i32, delta: i32) -> i32 {
 }
 
 /// Offsets of the snapshots in a directory, rising.
-pub(crate) fn list(directory: &Path) -> Result<Vec<i64>, LogError> {
+pub(crate) fn list(directory: &Path) -> Result<Vec<Offset>, LogError> {
     let mut offsets = Vec::new();
     for entry in std::fs::read_dir(directory).map_err(LogError::io("cannot list", directory))? {
         let entry = entry.map_err(LogError::io("cannot list", directory))?;
@@ -136,7 +137,7 @@ pub(crate) fn list(directory: &Path) -> Result<Vec<i64>, LogError> {
         if let Some(offset) =
             name.to_str().and_then(|name| name.strip_suffix(".snapshot")).and_then(|o| o.parse().ok())
         {
-            offsets.push(offset);
+            offsets.push(Offset(offset));
         }
     }
     offsets.sort_unstable();
@@ -150,9 +151,10 @@ mod tests {
     #[test]
     fn the_size_is_known_before_a_snapshot_is_written() {
         let directory = tempfile::tempdir().unwrap();
-        let path = path(directory.path(), 7);
+        let path = path(directory.path(), Offset(7));
         let mut state = ProducerState::default();
-        let batch = KnownBatch { first_sequence: 0, last_sequence: 0, last_offset: 0, offset_delta: 0 };
+        let batch =
+            KnownBatch { first_sequence: 0, last_sequence: 0, last_offset: Offset(0), offset_delta: 0 };
         for id in 0..5 {
             write(&path, &state).unwrap();
             let size = std::fs::metadata(&path).unwrap().len();
@@ -164,7 +166,7 @@ mod tests {
                 transaction_start: None,
                 timestamp: 0,
                 silent_since_ms: i64::MAX,
-                last_offset: -1,
+                last_offset: Offset::UNKNOWN,
             };
             state.restore(id, producer);
         }
@@ -182,7 +184,7 @@ mod tests {
     #[test]
     fn a_batch_that_begins_outside_of_the_log_is_damage() {
         let directory = tempfile::tempdir().unwrap();
-        let path = path(directory.path(), 7);
+        let path = path(directory.path(), Offset(7));
         for (last_offset, offset_delta, is_sound) in
             [(6, 6, true), (6, 7, false), (6, -1, false), (-1, -1, true)]
         {

@@ -3,6 +3,8 @@
 
 use std::collections::HashSet;
 
+use ottla_ids::Offset;
+
 use crate::config::LogConfig;
 use crate::error::LogError;
 use crate::flush::FlushState;
@@ -22,13 +24,13 @@ const SMALL_SNAPSHOT_BYTES: u64 = 4096;
 #[derive(Debug, Default)]
 pub(crate) struct Snapshots {
     /// Sorted.
-    offsets: Vec<i64>,
+    offsets: Vec<Offset>,
     /// Bytes of the batches after the latest snapshot.
     bytes_since_latest: u64,
 }
 
 impl Snapshots {
-    pub(crate) fn offsets(&self) -> &[i64] {
+    pub(crate) fn offsets(&self) -> &[Offset] {
         &self.offsets
     }
 
@@ -83,7 +85,7 @@ impl Snapshots {
     /// else would tell of the producers that wrote to the deleted ones.
     pub(crate) fn keep_producers_before(
         &mut self,
-        first_left: i64,
+        first_left: Offset,
         segments: &Segments,
         flushes: &mut FlushState,
         config: &LogConfig,
@@ -107,7 +109,7 @@ impl Snapshots {
         &mut self,
         producers: &mut ProducerState,
         segments: &mut Segments,
-        snapshots_until: i64,
+        snapshots_until: Offset,
     ) -> Result<(), LogError> {
         let usable_until = snapshots_until.min(segments.end_offset());
         self.offsets = snapshot::list(segments.directory())?;
@@ -121,7 +123,7 @@ impl Snapshots {
         // Aborts that the index has not: recovery emptied it, or it was lost.
         for found in replayed.aborted.chunk_by(|one, next| one.0 == next.0) {
             let index = &mut segments.all_mut()[found[0].0].transactions;
-            let known: HashSet<i64> = index.read()?.iter().map(|known| known.last_offset).collect();
+            let known: HashSet<Offset> = index.read()?.iter().map(|known| known.last_offset).collect();
             for (_, aborted) in found.iter().filter(|(_, aborted)| !known.contains(&aborted.last_offset)) {
                 index.push(*aborted)?;
             }
@@ -133,7 +135,7 @@ impl Snapshots {
     pub(crate) fn producers_at(
         &mut self,
         segments: &Segments,
-        offset: i64,
+        offset: Offset,
     ) -> Result<ProducerState, LogError> {
         let (mut producers, from) = self.latest(segments, offset)?;
         replay(segments.all(), &mut producers, from, offset)?;
@@ -141,7 +143,7 @@ impl Snapshots {
     }
 
     /// The latest usable snapshot up to an offset, and where it was taken. Without one, the state before the first record.
-    fn latest(&mut self, segments: &Segments, until: i64) -> Result<(ProducerState, i64), LogError> {
+    fn latest(&mut self, segments: &Segments, until: Offset) -> Result<(ProducerState, Offset), LogError> {
         let first_on_disk = segments.first_base_offset();
         while let Some(at) = self.offsets.partition_point(|offset| *offset <= until).checked_sub(1) {
             let offset = self.offsets[at];
@@ -176,8 +178,8 @@ struct Replayed {
 fn replay(
     segments: &[Segment],
     producers: &mut ProducerState,
-    from: i64,
-    until: i64,
+    from: Offset,
+    until: Offset,
 ) -> Result<Replayed, LogError> {
     let mut replayed = Replayed::default();
     if from >= until {
@@ -190,7 +192,7 @@ fn replay(
         let file = segment.file()?;
         let mut headers = Headers::new(&file, start);
         while let Some((header, position)) = headers.advance(segment)? {
-            if !(from..until).contains(&header.base_offset) {
+            if !(from..until).contains(&Offset(header.base_offset)) {
                 continue;
             }
             replayed.bytes += header.total_length() as u64;

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use ottla_files::Durability;
-use ottla_ids::LeaderEpoch;
+use ottla_ids::{LeaderEpoch, Offset};
 
 use crate::error::LogError;
 use crate::fs;
@@ -52,5 +52,5 @@ pub struct Past {
     /// The state of the producers, as the content of a snapshot file.
     pub producers: Bytes,
     /// Their leader epochs, each with its first offset.
-    pub epochs: Vec<(LeaderEpoch, i64)>,
+    pub epochs: Vec<(LeaderEpoch, Offset)>,
 }

@@ -7,7 +7,7 @@ use std::fs::File;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use ottla_ids::LeaderEpoch;
+use ottla_ids::{LeaderEpoch, Offset};
 use ottla_wire::records::BatchHeader;
 
 use crate::error::LogError;
@@ -31,7 +31,7 @@ pub struct Found {
     /// Its timestamp.
     pub timestamp: i64,
     /// Its offset.
-    pub offset: i64,
+    pub offset: Offset,
     /// The leader epoch in which it was written.
     pub leader_epoch: LeaderEpoch,
 }
@@ -45,13 +45,13 @@ pub struct TimedBatch {
     position: u64,
     header: BatchHeader,
     timestamp: i64,
-    log_start_offset: i64,
+    log_start_offset: Offset,
 }
 
 impl TimedBatch {
     /// The offset behind the batch. If it has no record, the search continues there.
-    pub fn next_offset(&self) -> i64 {
-        self.header.next_offset()
+    pub fn next_offset(&self) -> Offset {
+        Offset(self.header.next_offset())
     }
 
     /// Reads the batch and finds its first record that is new enough and not before the log's start.
@@ -61,9 +61,13 @@ impl TimedBatch {
         // Only times are compared, and any client may ask: keys and values stay where they are.
         for record in batch.heads(0).map_err(|error| damaged(error.to_string()))? {
             let record = record.map_err(|error| damaged(error.to_string()))?;
-            if record.timestamp >= self.timestamp && record.offset >= self.log_start_offset {
+            if record.timestamp >= self.timestamp && Offset(record.offset) >= self.log_start_offset {
                 let leader_epoch = LeaderEpoch(self.header.partition_leader_epoch);
-                return Ok(Some(Found { timestamp: record.timestamp, offset: record.offset, leader_epoch }));
+                return Ok(Some(Found {
+                    timestamp: record.timestamp,
+                    offset: Offset(record.offset),
+                    leader_epoch,
+                }));
             }
         }
         Ok(None)
@@ -76,7 +80,7 @@ pub enum Timed {
     /// A batch that may hold the record.
     Batch(TimedBatch),
     /// Nothing before this offset. There is more to look at, and others who need the log come first.
-    NothingBefore(i64),
+    NothingBefore(Offset),
     /// No batch is new enough.
     Nothing,
 }
@@ -101,7 +105,7 @@ impl Segments {
     }
 
     /// The first batch with an offset of at least `from` that may hold the record.
-    pub fn timed_batch(&self, query: TimeQuery, from: i64) -> Result<Timed, LogError> {
+    pub fn timed_batch(&self, query: TimeQuery, from: Offset) -> Result<Timed, LogError> {
         let from = from.max(self.log_start_offset());
         match query {
             TimeQuery::AtOrAfter(timestamp) => self.batch_at_or_after(timestamp, from),
@@ -109,7 +113,7 @@ impl Segments {
         }
     }
 
-    fn batch_at_or_after(&self, timestamp: i64, from: i64) -> Result<Timed, LogError> {
+    fn batch_at_or_after(&self, timestamp: i64, from: Offset) -> Result<Timed, LogError> {
         let mut headers = 0;
         let first = self.index_of(from);
         for (at, segment) in self.all().iter().enumerate().skip(first) {
@@ -128,19 +132,19 @@ impl Segments {
             let mut walk = Headers::new(&file, start);
             while let Some((header, position)) = walk.advance(segment)? {
                 // A damaged file can have smaller offsets behind greater ones. The search must not go back to them.
-                if header.max_timestamp >= timestamp && header.last_offset() >= from {
+                if header.max_timestamp >= timestamp && Offset(header.last_offset()) >= from {
                     return self.timed(segment, Arc::clone(&file), position, header, timestamp);
                 }
                 headers += 1;
-                if headers == HEADERS_MAX && header.next_offset() > from {
-                    return Ok(Timed::NothingBefore(header.next_offset()));
+                if headers == HEADERS_MAX && Offset(header.next_offset()) > from {
+                    return Ok(Timed::NothingBefore(Offset(header.next_offset())));
                 }
             }
         }
         Ok(Timed::Nothing)
     }
 
-    fn newest_batch(&self, from: i64) -> Result<Timed, LogError> {
+    fn newest_batch(&self, from: Offset) -> Result<Timed, LogError> {
         let mut newest: Option<&Segment> = None;
         for segment in self.all() {
             if segment.max_timestamp >= 0
@@ -153,7 +157,7 @@ impl Segments {
         let Some((header, position)) = segment.find(segment.max_timestamp_offset)? else {
             return Ok(Timed::Nothing);
         };
-        if header.last_offset() < from {
+        if Offset(header.last_offset()) < from {
             return Ok(Timed::Nothing);
         }
         self.timed(segment, segment.file()?, position, header, segment.max_timestamp)

@@ -7,6 +7,8 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ottla_ids::Offset;
+
 use crate::error::LogError;
 use crate::fs;
 use crate::segment_file::SegmentFile;
@@ -20,11 +22,11 @@ pub struct Aborted {
     /// Whose.
     pub producer_id: i64,
     /// Its first record.
-    pub first_offset: i64,
+    pub first_offset: Offset,
     /// Its marker.
-    pub last_offset: i64,
+    pub last_offset: Offset,
     /// The last stable offset when the marker was written.
-    pub last_stable_offset: i64,
+    pub last_stable_offset: Offset,
 }
 
 impl Aborted {
@@ -33,15 +35,15 @@ impl Aborted {
             |at: usize| entry.get(at..at + 8).and_then(|b| b.try_into().ok()).map_or(0, i64::from_be_bytes);
         Self {
             producer_id: number(2),
-            first_offset: number(10),
-            last_offset: number(18),
-            last_stable_offset: number(26),
+            first_offset: Offset(number(10)),
+            last_offset: Offset(number(18)),
+            last_stable_offset: Offset(number(26)),
         }
     }
 }
 
 /// Moves to the first entry whose marker is at or behind an offset. Returns how many entries are left from there.
-fn seek_marker(mut file: &File, offset: i64) -> std::io::Result<u64> {
+fn seek_marker(mut file: &File, offset: Offset) -> std::io::Result<u64> {
     let count = file.metadata()?.len() / ENTRY_BYTES as u64;
     let (mut low, mut high, mut entry) = (0, count, [0; ENTRY_BYTES]);
     while low < high {
@@ -82,7 +84,7 @@ impl TransactionIndex {
         let mut bytes = Vec::with_capacity(ENTRY_BYTES);
         bytes.extend_from_slice(&0i16.to_be_bytes());
         for value in
-            [aborted.producer_id, aborted.first_offset, aborted.last_offset, aborted.last_stable_offset]
+            [aborted.producer_id, aborted.first_offset.0, aborted.last_offset.0, aborted.last_stable_offset.0]
         {
             bytes.extend_from_slice(&value.to_be_bytes());
         }
@@ -114,7 +116,7 @@ impl TransactionIndex {
     /// The entries whose markers are at or behind an offset, read as they are needed. Every fetch asks, and a file can have millions.
     pub(crate) fn read_from(
         &self,
-        offset: i64,
+        offset: Offset,
     ) -> Result<impl Iterator<Item = Result<Aborted, LogError>>, LogError> {
         let failed = |error| LogError::io_at("cannot read", &self.file)(error);
         let file = fs::open_if_there(&self.path())?;
@@ -128,7 +130,7 @@ impl TransactionIndex {
     }
 
     /// Forgets transactions whose marker is at or behind an offset.
-    pub(crate) fn truncate(&mut self, offset: i64) -> Result<(), LogError> {
+    pub(crate) fn truncate(&mut self, offset: Offset) -> Result<(), LogError> {
         let keep = self.read()?.iter().take_while(|aborted| aborted.last_offset < offset).count();
         if keep == 0 {
             return fs::remove(&self.file);
@@ -151,16 +153,23 @@ mod tests {
     #[test]
     fn reading_begins_at_the_first_marker_that_matters() {
         let directory = tempfile::tempdir().unwrap();
-        let file = SegmentFile::new(&Arc::from(directory.path()), 0, Kind::Transactions, false);
+        let file = SegmentFile::new(&Arc::from(directory.path()), Offset(0), Kind::Transactions, false);
         let mut index = TransactionIndex::new(file);
-        assert_eq!(index.read_from(0).unwrap().count(), 0);
+        assert_eq!(index.read_from(Offset(0)).unwrap().count(), 0);
         for last_offset in (1..600).step_by(2) {
             let (first_offset, last_stable_offset) = (last_offset - 1, last_offset + 1);
-            index.push(Aborted { producer_id: 7, first_offset, last_offset, last_stable_offset }).unwrap();
+            index
+                .push(Aborted {
+                    producer_id: 7,
+                    first_offset: Offset(first_offset),
+                    last_offset: Offset(last_offset),
+                    last_stable_offset: Offset(last_stable_offset),
+                })
+                .unwrap();
         }
         let all = index.read().unwrap();
         for offset in [0, 1, 2, 3, 300, 598, 599, 600] {
-            let read: Vec<_> = index.read_from(offset).unwrap().map(Result::unwrap).collect();
+            let read: Vec<_> = index.read_from(Offset(offset)).unwrap().map(Result::unwrap).collect();
             assert_eq!(read, all[usize::try_from(offset / 2).unwrap()..], "{offset}");
         }
     }

@@ -1,5 +1,7 @@
 //! Truncates a log. The order of the steps decides what a crash can leave.
 
+use ottla_ids::Offset;
+
 use crate::epoch_cache::EpochCache;
 use crate::error::LogError;
 use crate::flush::FlushState;
@@ -20,7 +22,7 @@ pub(crate) struct Truncation<'a> {
 
 impl Truncation<'_> {
     /// Removes the batch that holds an offset, and all after it.
-    pub(crate) fn cut_to(self, offset: i64) -> Result<(), LogError> {
+    pub(crate) fn cut_to(self, offset: Offset) -> Result<(), LogError> {
         self.flushes.begin_cut(self.segments, offset)?;
         self.segments.truncate_to(offset)?;
         let (directory, end_offset) = (self.segments.directory(), self.segments.end_offset());
@@ -34,9 +36,9 @@ impl Truncation<'_> {
     }
 
     /// Removes all records, and starts again at an offset.
-    pub(crate) fn start_at(self, offset: i64) -> Result<(), LogError> {
+    pub(crate) fn start_at(self, offset: Offset) -> Result<(), LogError> {
         // Segments go one by one: what a crash leaves may end anywhere.
-        self.flushes.begin_cut(self.segments, 0)?;
+        self.flushes.begin_cut(self.segments, Offset::ZERO)?;
         self.segments.remove_all()?;
         for snapshot_offset in snapshot::list(self.segments.directory())? {
             fs::remove(&snapshot::path(self.segments.directory(), snapshot_offset))?;
@@ -55,7 +57,7 @@ impl Truncation<'_> {
     pub(crate) fn undo_append(
         self,
         position: u64,
-        offset: i64,
+        offset: Offset,
         epochs_before: usize,
     ) -> Result<(), LogError> {
         self.flushes.note_removal();

@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use ottla_ids::Offset;
+
 use crate::config::LogConfig;
 use crate::cut_note;
 use crate::error::LogError;
@@ -48,11 +50,11 @@ fn bytes_that_are_no_batch_are_truncated() {
 fn a_segment_whose_times_were_not_read_is_indexed_again_or_refused() {
     let directory = tempfile::tempdir().unwrap();
     let log = open(directory.path()).unwrap();
-    let mut old = Segment::open(log.segments.directory(), 0).unwrap();
+    let mut old = Segment::open(log.segments.directory(), Offset(0)).unwrap();
     old.set_size(1_000);
     // The second attempt to read the index would succeed.
     std::fs::write(old.times.path(), [1; 12]).unwrap();
-    let mut segments = [old, Segment::create(log.segments.directory(), 5).unwrap()];
+    let mut segments = [old, Segment::create(log.segments.directory(), Offset(5)).unwrap()];
     assert!(matches!(restore_indexes(&mut segments), Err(LogError::Io { .. })));
 }
 
@@ -61,7 +63,7 @@ fn a_note_of_a_truncation_that_cannot_be_read_is_not_taken_for_none() {
     let directory = tempfile::tempdir().unwrap();
     let note = directory.path().join("recovery-point-cut");
     std::fs::write(&note, [0xff]).unwrap();
-    assert_eq!(cut_note::read(directory.path()).unwrap(), Some(0));
+    assert_eq!(cut_note::read(directory.path()).unwrap(), Some(Offset(0)));
     std::fs::remove_file(&note).unwrap();
     std::fs::create_dir(&note).unwrap();
     assert!(matches!(open(directory.path()), Err(LogError::Io { .. })));

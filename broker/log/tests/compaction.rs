@@ -5,7 +5,7 @@
 mod common;
 
 use common::{Keyed, abort, carry_out, commit, compact_all, create, keyed, open, pairs, path, transactional};
-use ottla_ids::LeaderEpoch;
+use ottla_ids::{LeaderEpoch, Offset};
 use ottla_log::{CompactionError, Log, LogConfig, LogError, OffsetMap, OpenOptions, compact};
 use ottla_wire::compression::Codec;
 use ottla_wire::records::Batches;
@@ -23,7 +23,7 @@ fn config() -> LogConfig {
 
 fn headers(log: &ottla_log::Log) -> Vec<ottla_wire::records::BatchHeader> {
     let mut found = Vec::new();
-    let mut next = 0;
+    let mut next = Offset::ZERO;
     while next < log.end_offset() {
         let slice = log.read(next, 1_000_000, log.end_offset(), true).unwrap();
         for batch in Batches::new(slice.to_bytes().unwrap()) {
@@ -51,8 +51,8 @@ fn the_last_value_of_each_key_stays_at_its_offset_and_batches_keep_their_range()
         5,
     )
     .unwrap();
-    log.update_high_watermark(16);
-    assert_eq!(compact_all(&mut log, None, 1_000, 1 << 20), 15);
+    log.update_high_watermark(Offset(16));
+    assert_eq!(compact_all(&mut log, None, 1_000, 1 << 20), Offset(15));
     let offsets: Vec<i64> = pairs(&log).into_iter().map(|(offset, ..)| offset).collect();
     assert_eq!(offsets, [3, 4, 5, 7, 8, 9, 13, 14, 15]);
     let kept: Vec<_> = headers(&log)
@@ -68,7 +68,7 @@ fn the_last_value_of_each_key_stays_at_its_offset_and_batches_keep_their_range()
         })
         .collect();
     assert_eq!(kept, [(0, 4, 0, 2, 3), (5, 9, 1, 4, 3), (10, 14, 4, 2, 3), (15, 15, 0, 1, 3)]);
-    let cleanable = log.cleanable(Some(15), 2_000).unwrap();
+    let cleanable = log.cleanable(Some(Offset(15)), 2_000).unwrap();
     assert!(!cleanable.is_due && cleanable.dirty_bytes == 0, "{cleanable:?}");
     let log = open(directory.path(), config(), false);
     assert_eq!(pairs(&log).len(), 9);
@@ -254,7 +254,7 @@ fn a_transaction_that_has_ended_stays_so_whichever_snapshot_recovery_begins_with
     }
     assert!(log.producers().is_empty() && pairs(&log).iter().all(|(offset, ..)| *offset != 0));
     drop(log);
-    let options = OpenOptions { recovery_point: 3, ..Default::default() };
+    let options = OpenOptions { recovery_point: Offset(3), ..Default::default() };
     let (mut log, _) = Log::open(&path(directory.path()), config(), options).unwrap();
     log.update_high_watermark(log.end_offset());
     assert_eq!(log.last_stable_offset(log.end_offset()), log.end_offset());
@@ -270,16 +270,16 @@ fn open_transactions_young_records_and_the_active_segment_are_not_touched() {
         log.roll().unwrap();
     }
     log.append_as_leader(&mut same(510), LeaderEpoch(0), 510).unwrap();
-    log.update_high_watermark(5);
-    assert_eq!(log.cleanable(None, 550).unwrap().end, 2, "younger than the lag");
-    assert_eq!(log.cleanable(None, 700).unwrap().end, 4, "the active segment");
-    log.update_high_watermark(3);
-    assert_eq!(log.cleanable(None, 700).unwrap().end, 3, "the high watermark");
+    log.update_high_watermark(Offset(5));
+    assert_eq!(log.cleanable(None, 550).unwrap().end, Offset(2), "younger than the lag");
+    assert_eq!(log.cleanable(None, 700).unwrap().end, Offset(4), "the active segment");
+    log.update_high_watermark(Offset(3));
+    assert_eq!(log.cleanable(None, 700).unwrap().end, Offset(3), "the high watermark");
     log.append_as_leader(&mut transactional(9, 0, b"k", b"v"), LeaderEpoch(0), 5).unwrap();
     log.roll().unwrap();
     log.append_as_leader(&mut same(510), LeaderEpoch(0), 510).unwrap();
-    log.update_high_watermark(7);
-    assert_eq!(log.cleanable(None, 700).unwrap().end, 5, "an open transaction");
+    log.update_high_watermark(Offset(7));
+    assert_eq!(log.cleanable(None, 700).unwrap().end, Offset(5), "an open transaction");
     log.set_config(LogConfig { max_compaction_lag_ms: 300, min_cleanable_dirty_ratio: 1.0, ..config() });
     assert!(!log.cleanable(None, 300).unwrap().is_due);
     assert!(log.cleanable(None, 301).unwrap().must);
@@ -299,12 +299,12 @@ fn nothing_behind_the_high_watermark_is_touched_in_a_segment_that_reaches_beyond
     log.append_as_leader(&mut keyed(&[(b"a".to_vec(), None)], 5, Codec::None), LeaderEpoch(0), 5).unwrap();
     log.roll().unwrap();
     log.append_as_leader(&mut same(), LeaderEpoch(0), 5).unwrap();
-    log.update_high_watermark(2);
+    log.update_high_watermark(Offset(2));
     let checkpoint = compact_all(&mut log, None, 1_000, 1 << 20);
-    assert_eq!(checkpoint, 2);
+    assert_eq!(checkpoint, Offset(2));
     let kept: Vec<_> = headers(&log).iter().map(|one| (one.base_offset, one.record_count)).collect();
     assert_eq!(kept, [(1, 1), (2, 1), (3, 1), (4, 1), (5, 1), (6, 1)]);
-    assert_eq!(log.segments().aborted_transactions(0, 7).unwrap().len(), 1);
+    assert_eq!(log.segments().aborted_transactions(Offset(0), Offset(7)).unwrap().len(), 1);
     assert!(headers(&log).iter().all(|one| !one.has_delete_horizon()));
 }
 
@@ -321,13 +321,13 @@ fn a_pass_whose_log_is_cut_or_begins_later_counts_for_nothing() {
             )
             .unwrap();
         }
-        log.update_high_watermark(40);
+        log.update_high_watermark(Offset(40));
         let plan = log.compaction().plan(None, 1_000).unwrap().unwrap();
         assert!(log.compaction().plan(None, 1_000).unwrap().is_none(), "one at a time");
         if change == 0 {
-            log.truncate_to(35).unwrap();
+            log.truncate_to(Offset(35)).unwrap();
         } else {
-            log.increment_log_start_offset(3).unwrap();
+            log.increment_log_start_offset(Offset(3)).unwrap();
         }
         let before = pairs(&log);
         let result = compact(&plan, &mut OffsetMap::with_budget(1 << 20), &mut |_| true, &mut |group| {
@@ -339,7 +339,7 @@ fn a_pass_whose_log_is_cut_or_begins_later_counts_for_nothing() {
         let left = std::fs::read_dir(path(directory.path())).unwrap();
         let left: Vec<_> = left.map(|one| one.unwrap().file_name().into_string().unwrap()).collect();
         assert!(left.iter().all(|name| !name.contains("cleaned") && !name.contains("swap")), "{left:?}");
-        assert!(log.compaction().plan(Some(38), 1_000).unwrap().is_some());
+        assert!(log.compaction().plan(Some(Offset(38)), 1_000).unwrap().is_some());
     }
 }
 
@@ -355,7 +355,7 @@ fn a_damaged_segment_is_named_and_nothing_is_changed() {
         )
         .unwrap();
     }
-    log.update_high_watermark(40);
+    log.update_high_watermark(Offset(40));
     let mut files: Vec<_> = std::fs::read_dir(path(directory.path()))
         .unwrap()
         .map(|one| one.unwrap().path())
@@ -394,7 +394,7 @@ fn a_map_that_is_too_small_needs_more_passes_and_loses_nothing() {
         5,
     )
     .unwrap();
-    log.update_high_watermark(301);
+    log.update_high_watermark(Offset(301));
     let mut checkpoint = None;
     let mut passes = 0;
     while log.cleanable(checkpoint, 1_000).unwrap().is_due {
@@ -422,7 +422,7 @@ fn a_pass_that_is_stopped_or_whose_topic_is_deleted_leaves_nothing() {
             )
             .unwrap();
         }
-        log.update_high_watermark(40);
+        log.update_high_watermark(Offset(40));
         let plan = log.compaction().plan(None, 1_000).unwrap().unwrap();
         let mut map = OffsetMap::with_budget(1 << 20);
         let never = &mut |_| panic!("nothing is ready");
@@ -458,7 +458,7 @@ fn a_pass_leaves_the_next_log_of_the_same_name_alone() {
                 )
                 .unwrap();
             }
-            log.update_high_watermark(count);
+            log.update_high_watermark(Offset(count));
         };
         let mut log = create(directory.path(), config());
         write(&mut log, 40);

@@ -8,7 +8,7 @@ mod common;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use common::{abort, commit, compact_all, create, keyed, open, pairs, transactional};
-use ottla_ids::LeaderEpoch;
+use ottla_ids::{LeaderEpoch, Offset};
 use ottla_log::{LogConfig, LogError};
 use ottla_wire::compression::Codec;
 use proptest::prelude::*;
@@ -53,7 +53,7 @@ fn config() -> LogConfig {
 
 /// What a read_committed reader of the whole log knows in the end.
 fn state(log: &ottla_log::Log) -> BTreeMap<Vec<u8>, Vec<u8>> {
-    let aborted = log.segments().aborted_transactions(0, i64::MAX).unwrap();
+    let aborted = log.segments().aborted_transactions(Offset(0), Offset::MAX).unwrap();
     let mut state = BTreeMap::new();
     for (offset, key, value) in pairs(log) {
         // A transactional record's value begins with its producer.
@@ -61,7 +61,7 @@ fn state(log: &ottla_log::Log) -> BTreeMap<Vec<u8>, Vec<u8>> {
             value.as_ref().and_then(|value| value.strip_prefix(b"t")).map(|rest| i64::from(rest[0]));
         let is_aborted = producer.is_some_and(|producer| {
             aborted.iter().any(|one| {
-                one.producer_id == producer && (one.first_offset..=one.last_offset).contains(&offset)
+                one.producer_id == producer && (one.first_offset..=one.last_offset).contains(&Offset(offset))
             })
         });
         if is_aborted {
@@ -99,7 +99,7 @@ proptest! {
                     // Plain keys and those of transactions are different: their order at a reader is by marker, not by offset.
                     let codec = Codec::from_attributes(i16::from(codec)).unwrap();
                     let info = log.append_as_leader(&mut keyed(&records, now_ms, codec), LeaderEpoch(0), now_ms).unwrap();
-                    for (offset, (key, value)) in (info.first_offset..).zip(records) {
+                    for (offset, (key, value)) in (info.first_offset.0..).zip(records) {
                         match &value {
                             Some(value) => drop(expected.insert(key.clone(), value.clone())),
                             None => drop(expected.remove(&key)),
@@ -120,7 +120,7 @@ proptest! {
                         let mut batch = transactional(i64::from(producer), *sequence, &key, &value);
                         *sequence += 1;
                         let info = log.append_as_leader(&mut batch, LeaderEpoch(0), now_ms).unwrap();
-                        all.insert(info.first_offset, (key.clone(), Some(value.clone())));
+                        all.insert(info.first_offset.0, (key.clone(), Some(value.clone())));
                         written.push((key, value));
                     }
                     open_transactions.insert(producer, (aborted, written));

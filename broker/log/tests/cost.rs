@@ -9,7 +9,7 @@ use std::path::Path;
 
 use bytes::BytesMut;
 use common::{create, path};
-use ottla_ids::LeaderEpoch;
+use ottla_ids::{LeaderEpoch, Offset};
 use ottla_log::{Log, LogConfig, OpenOptions};
 use ottla_wire::records::{BatchBuilder, BatchOptions};
 
@@ -88,8 +88,8 @@ fn no_producer_is_forgotten_with_the_segments_that_are_deleted() {
                 log.flush().unwrap();
             }
         }
-        log.increment_log_start_offset(deleted).unwrap();
-        assert!(!log.delete_old_segments(5, PRODUCERS).unwrap().is_empty());
+        log.increment_log_start_offset(Offset(deleted)).unwrap();
+        assert!(!log.delete_old_segments(5, Offset(PRODUCERS)).unwrap().is_empty());
         let options = OpenOptions {
             recovery_point: log.recovery_point(),
             log_start_offset: log.log_start_offset(),

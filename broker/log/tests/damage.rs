@@ -6,7 +6,7 @@ mod common;
 
 use bytes::{Bytes, BytesMut};
 use common::{abort, create, pairs, path, plain, transactional};
-use ottla_ids::LeaderEpoch;
+use ottla_ids::{LeaderEpoch, Offset};
 use ottla_log::{Log, LogConfig, LogError, OpenOptions, TimeQuery, directory, snapshot};
 use ottla_wire::records::set_base_offset;
 use proptest::prelude::*;
@@ -50,12 +50,14 @@ fn damage_before_the_recovery_point_is_said_and_nothing_is_changed() {
     bad[good.len() / 10 * 5 + 80] ^= 1;
     for (bytes, at) in [(bad.clone(), 5), (good[..good.len() / 2].to_vec(), 5), (Vec::new(), 0)] {
         std::fs::write(&data, &bytes).unwrap();
-        let Err(LogError::Damaged { offset, recovery_point, .. }) = open(8) else { panic!("cut at {at}") };
-        assert_eq!((offset, recovery_point), (at, 8));
+        let Err(LogError::Damaged { offset, recovery_point, .. }) = open(Offset(8)) else {
+            panic!("cut at {at}")
+        };
+        assert_eq!((offset, recovery_point), (Offset(at), Offset(8)));
         assert_eq!(std::fs::read(&data).unwrap(), bytes);
     }
     std::fs::write(&data, &bad).unwrap();
-    assert_eq!(open(5).unwrap().0.end_offset(), 5, "a torn tail");
+    assert_eq!(open(Offset(5)).unwrap().0.end_offset(), Offset(5), "a torn tail");
 }
 
 /// For several segments.
@@ -77,7 +79,7 @@ fn a_missing_data_file_is_said_and_nothing_is_changed() {
         let end_offset = all.last().unwrap().0 + 1;
         let open = |keeps_damage| {
             let options = OpenOptions {
-                recovery_point: end_offset,
+                recovery_point: Offset(end_offset),
                 clean_shutdown,
                 keeps_damage,
                 ..OpenOptions::default()
@@ -98,7 +100,7 @@ fn a_missing_data_file_is_said_and_nothing_is_changed() {
         for _ in 0..2 {
             let damage = open(true).map(|(log, _)| (log.log_start_offset(), log.end_offset()));
             let Err(LogError::Damaged { offset, .. }) = damage else { panic!("{missing}: {damage:?}") };
-            assert_eq!((offset, files(root.path())), (*base, left.clone()));
+            assert_eq!((offset, files(root.path())), (Offset(*base), left.clone()));
         }
         for file in &gone {
             std::fs::copy(aside(file), file).unwrap();
@@ -107,14 +109,17 @@ fn a_missing_data_file_is_said_and_nothing_is_changed() {
         // Where another replica has everything, the log is cut there and gets the rest again.
         std::fs::remove_file(lost).unwrap();
         let (mut log, report) = open(false).unwrap();
-        assert_eq!((log.end_offset(), report.cut_at, report.is_short), (*base, Some(*base), true));
+        assert_eq!(
+            (log.end_offset(), report.cut_at, report.is_short),
+            (Offset(*base), Some(Offset(*base)), true)
+        );
         let kept: Vec<_> = all.iter().filter(|record| record.0 < *base).cloned().collect();
         assert_eq!(pairs(&log), kept);
         log.append_as_leader(&mut plain(1, 50), LeaderEpoch(9), 50).unwrap();
         log.close().unwrap();
         let options = OpenOptions { clean_shutdown, keeps_damage: true, ..OpenOptions::default() };
         let log = Log::open(&path(root.path()), small(), options).unwrap().0;
-        assert_eq!(log.end_offset(), base + 1, "nothing is missing any more");
+        assert_eq!(log.end_offset(), Offset(base + 1), "nothing is missing any more");
     }
 }
 
@@ -128,16 +133,23 @@ fn a_data_file_that_has_lost_its_end_counts_as_missing() {
         let all = filled_with(root.path(), small());
         let open = |keeps_damage| {
             let recovery_point = all.last().unwrap().0 + 1;
-            let options =
-                OpenOptions { recovery_point, clean_shutdown, keeps_damage, ..OpenOptions::default() };
+            let options = OpenOptions {
+                recovery_point: Offset(recovery_point),
+                clean_shutdown,
+                keeps_damage,
+                ..OpenOptions::default()
+            };
             Log::open(&path(root.path()), small(), options)
         };
         let (file, base) = data_files(root.path()).remove(short);
         let bytes = std::fs::read(&file).unwrap();
         std::fs::write(&file, &bytes[..bytes.len() / 2 * kept_part]).unwrap();
-        assert!(matches!(open(true), Err(LogError::Damaged { offset, .. }) if offset == base));
+        assert!(matches!(open(true), Err(LogError::Damaged { offset, .. }) if offset == Offset(base)));
         let (log, report) = open(false).unwrap();
-        assert_eq!((log.end_offset(), report.cut_at, report.is_short), (base, Some(base), true));
+        assert_eq!(
+            (log.end_offset(), report.cut_at, report.is_short),
+            (Offset(base), Some(Offset(base)), true)
+        );
     }
 }
 
@@ -223,17 +235,17 @@ fn files_that_were_removed_on_purpose_are_not_missing() {
         assert!(!log.delete_old_segments(10, log.end_offset()).unwrap().is_empty());
     };
     let deleted_records: Change = |mut log, _| {
-        log.increment_log_start_offset(6).unwrap();
+        log.increment_log_start_offset(Offset(6)).unwrap();
         assert!(!log.delete_old_segments(10, log.end_offset()).unwrap().is_empty());
     };
     let truncation: Change = |mut log, _| {
-        log.truncate_to(5).unwrap();
+        log.truncate_to(Offset(5)).unwrap();
         for _ in 0..20 {
             log.append_as_leader(&mut plain(2, 50), LeaderEpoch(9), 50).unwrap();
         }
     };
     let new_start: Change = |mut log, _| {
-        log.truncate_fully_and_start_at(1_000).unwrap();
+        log.truncate_fully_and_start_at(Offset(1_000)).unwrap();
         for _ in 0..20 {
             log.append_as_leader(&mut plain(2, 50), LeaderEpoch(9), 50).unwrap();
         }
@@ -262,7 +274,7 @@ fn files_that_were_removed_on_purpose_are_not_missing() {
         let log = common::open(root.path(), small(), true);
         change(log, root.path());
         let options = OpenOptions {
-            recovery_point: i64::MAX,
+            recovery_point: Offset::MAX,
             clean_shutdown: true,
             keeps_damage: true,
             ..Default::default()
@@ -292,7 +304,7 @@ fn a_follower_refuses_a_batch_with_a_flipped_byte() {
             other => panic!("byte {at}: {other:?}"),
         }
     }
-    assert_eq!(log.append_as_follower(&good.freeze(), LeaderEpoch(0)).unwrap().last_offset, 1);
+    assert_eq!(log.append_as_follower(&good.freeze(), LeaderEpoch(0)).unwrap().last_offset, Offset(1));
 }
 
 /// The names of all files of the log.
@@ -326,7 +338,7 @@ proptest! {
         content.truncate(from);
         content.extend(&noise);
         std::fs::write(file, content).unwrap();
-        let options = OpenOptions { clean_shutdown, recovery_point: 0, ..Default::default() };
+        let options = OpenOptions { clean_shutdown, recovery_point: Offset(0), ..Default::default() };
         let Ok((mut log, _)) = Log::open(&path(root.path()), config(), options) else { return Ok(()) };
         // A clean stop vouches for the closed segments: their damage is met by who reads them.
         if !(clean_shutdown && is_data) {
@@ -336,13 +348,13 @@ proptest! {
         }
         let end = log.end_offset();
         let mut next = BytesMut::from(&plain(1, 50)[..]);
-        set_base_offset(&mut next, end);
+        set_base_offset(&mut next, end.0);
         prop_assert_eq!(log.append_as_leader(&mut next, LeaderEpoch(9), 50).unwrap().first_offset, end);
         let _ = log.segments().find_time(TimeQuery::AtOrAfter(3));
         let _ = log.segments().find_time(TimeQuery::Newest);
-        let _ = log.segments().aborted_transactions(0, end);
+        let _ = log.segments().aborted_transactions(Offset(0), end);
         let _ = log.read(log.log_start_offset(), 10_000, end, true);
-        let _ = log.truncate_to(end / 2);
+        let _ = log.truncate_to(Offset(end.0 / 2));
     }
 
     /// The files of a whole log directory, and snapshots, read from noise.
@@ -373,6 +385,6 @@ proptest! {
         if let Ok(info) = log.append_as_follower(&Bytes::from(sent), LeaderEpoch(0)) {
             prop_assert!(info.last_offset < info.first_offset);
         }
-        prop_assert_eq!(log.end_offset(), 0);
+        prop_assert_eq!(log.end_offset(), Offset(0));
     }
 }

@@ -6,7 +6,7 @@ mod common;
 
 use bytes::{Bytes, BytesMut};
 use common::{create, open, pairs, path, plain};
-use ottla_ids::LeaderEpoch;
+use ottla_ids::{LeaderEpoch, Offset};
 use ottla_log::{Log, LogConfig, LogError, OpenOptions, directory, remove_files};
 use ottla_wire::records::{set_base_offset, set_partition_leader_epoch};
 use uuid::Uuid;
@@ -73,9 +73,9 @@ fn a_time_stamp_in_the_future_does_not_hold_a_segment_for_ever() {
     for _ in 0..40 {
         log.append_as_leader(&mut plain(1, now_ms + 1_000_000_000), LeaderEpoch(0), now_ms).unwrap();
     }
-    assert!(log.delete_old_segments(now_ms, 40).unwrap().is_empty());
-    assert!(!log.delete_old_segments(now_ms + 60_000, 40).unwrap().is_empty());
-    assert_eq!((log.log_start_offset(), log.end_offset()), (40, 40));
+    assert!(log.delete_old_segments(now_ms, Offset(40)).unwrap().is_empty());
+    assert!(!log.delete_old_segments(now_ms + 60_000, Offset(40)).unwrap().is_empty());
+    assert_eq!((log.log_start_offset(), log.end_offset()), (Offset(40), Offset(40)));
 }
 
 /// A topic is deleted and created again before the old files' time has come: the new log has files of the same names.
@@ -87,8 +87,8 @@ fn old_files_have_names_that_no_later_log_has() {
         for _ in 0..40 {
             log.append_as_leader(&mut plain(1, 5), LeaderEpoch(0), 5).unwrap();
         }
-        log.update_high_watermark(40);
-        let renamed = log.delete_old_segments(10, 40).unwrap();
+        log.update_high_watermark(Offset(40));
+        let renamed = log.delete_old_segments(10, Offset(40)).unwrap();
         assert!(!renamed.is_empty());
         (renamed, log.rename_for_deletion().unwrap())
     });
@@ -103,7 +103,7 @@ fn a_log_is_made_only_where_nothing_is() {
     log.close().unwrap();
     Log::create(&path(root.path()), Uuid::from_u128(8), config(), 0).unwrap_err();
     assert_eq!(directory::read_topic_id(&path(root.path())).unwrap(), Some(Uuid::from_u128(7)));
-    assert_eq!(open(root.path(), config(), true).end_offset(), 1);
+    assert_eq!(open(root.path(), config(), true).end_offset(), Offset(1));
 }
 
 #[test]
@@ -113,9 +113,9 @@ fn deleted_files_are_renamed_and_readers_go_on() {
     for _ in 0..40 {
         log.append_as_leader(&mut plain(1, 5), LeaderEpoch(0), 5).unwrap();
     }
-    log.update_high_watermark(40);
-    let slice = log.read(0, 1_000, 40, true).unwrap();
-    let renamed = log.delete_old_segments(10, 40).unwrap();
+    log.update_high_watermark(Offset(40));
+    let slice = log.read(Offset(0), 1_000, Offset(40), true).unwrap();
+    let renamed = log.delete_old_segments(10, Offset(40)).unwrap();
     assert!(renamed.iter().all(|path| path.exists() && path.extension().unwrap() == "deleted"));
     assert_eq!(slice.to_bytes().unwrap().len(), slice.length, "who reads goes on reading");
     remove_files(&renamed).unwrap();
@@ -130,9 +130,9 @@ fn segments_below_the_log_start_go_whatever_the_policy() {
     for _ in 0..60 {
         log.append_as_leader(&mut plain(1, 5), LeaderEpoch(0), 5).unwrap();
     }
-    assert!(log.delete_old_segments(1 << 40, 60).unwrap().is_empty());
-    log.increment_log_start_offset(40).unwrap();
-    assert!(!log.delete_old_segments(1 << 40, 60).unwrap().is_empty());
+    assert!(log.delete_old_segments(1 << 40, Offset(60)).unwrap().is_empty());
+    log.increment_log_start_offset(Offset(40)).unwrap();
+    assert!(!log.delete_old_segments(1 << 40, Offset(60)).unwrap().is_empty());
     let bases = bases(directory.path());
     assert!(bases[0] <= 40 && bases[1] > 40, "{bases:?}");
 }
@@ -147,15 +147,15 @@ fn a_flush_speaks_for_what_was_there_when_it_began() {
     let mut ticket = log.begin_flush().unwrap();
     log.append_as_leader(&mut plain(1, 5), LeaderEpoch(0), 5).unwrap();
     ticket.sync().unwrap();
-    assert_eq!(log.finish_flush(ticket).unwrap(), 30);
+    assert_eq!(log.finish_flush(ticket).unwrap(), Offset(30));
     let mut ticket = log.begin_flush().unwrap();
-    log.truncate_to(29).unwrap();
+    log.truncate_to(Offset(29)).unwrap();
     log.append_as_leader(&mut plain(5, 5), LeaderEpoch(0), 5).unwrap();
     ticket.sync().unwrap();
-    assert_eq!(log.finish_flush(ticket).unwrap(), 29, "what came behind the cut is not synced");
+    assert_eq!(log.finish_flush(ticket).unwrap(), Offset(29), "what came behind the cut is not synced");
     let never_synced = log.begin_flush().unwrap();
-    assert_eq!(log.finish_flush(never_synced).unwrap(), 29);
-    assert_eq!(log.flush().unwrap(), 34);
+    assert_eq!(log.finish_flush(never_synced).unwrap(), Offset(29));
+    assert_eq!(log.flush().unwrap(), Offset(34));
 }
 
 #[test]
@@ -164,7 +164,7 @@ fn a_follower_takes_rising_epochs_up_to_its_leaders() {
     let mut log = create(directory.path(), config());
     let join = |batches: &[BytesMut]| Bytes::from(batches.concat());
     log.append_as_follower(&join(&[at(0, 1), at(1, 3)]), LeaderEpoch(4)).unwrap();
-    assert_eq!(log.end_offset(), 2);
+    assert_eq!(log.end_offset(), Offset(2));
     let refused = log.append_as_follower(&join(&[at(2, 2)]), LeaderEpoch(4));
     assert!(
         matches!(refused, Err(LogError::EpochWentBack { last: LeaderEpoch(3), found: LeaderEpoch(2) })),
@@ -173,10 +173,17 @@ fn a_follower_takes_rising_epochs_up_to_its_leaders() {
     let refused = log.append_as_follower(&join(&[at(2, 4), at(3, 3)]), LeaderEpoch(4));
     assert!(matches!(refused, Err(LogError::EpochWentBack { .. })), "{refused:?}");
     let refused = log.append_as_follower(&join(&[at(1, 4)]), LeaderEpoch(4));
-    assert!(matches!(refused, Err(LogError::NotContiguous { expected: 2, found: 1 })), "{refused:?}");
-    assert_eq!(log.end_offset(), 2);
+    assert!(
+        matches!(refused, Err(LogError::NotContiguous { expected: Offset(2), found: Offset(1) })),
+        "{refused:?}"
+    );
+    assert_eq!(log.end_offset(), Offset(2));
     log.append_as_follower(&join(&[at(2, 4), at(3, 5)]), LeaderEpoch(4)).unwrap();
-    assert_eq!(log.end_offset(), 3, "a batch of an epoch that the leader does not know is not its own");
+    assert_eq!(
+        log.end_offset(),
+        Offset(3),
+        "a batch of an epoch that the leader does not know is not its own"
+    );
 }
 
 /// KAFKA-10706: who led an epoch and wrote nothing in it must forget it when another epoch takes over.
@@ -186,15 +193,15 @@ fn an_epoch_without_records_is_forgotten() {
         let directory = tempfile::tempdir().unwrap();
         let mut log = create(directory.path(), config());
         log.append_as_follower(&Bytes::from(at(0, 1)), LeaderEpoch(1)).unwrap();
-        log.begin_leader_epoch(LeaderEpoch(5), 1);
+        log.begin_leader_epoch(LeaderEpoch(5), Offset(1));
         assert_eq!(log.latest_epoch(), Some(LeaderEpoch(5)));
         if by_truncation {
-            log.truncate_to(1).unwrap();
+            log.truncate_to(Offset(1)).unwrap();
             assert_eq!(log.latest_epoch(), Some(LeaderEpoch(1)));
         }
         log.append_as_follower(&Bytes::from(at(1, 4)), LeaderEpoch(6)).unwrap();
         assert_eq!(
-            (log.latest_epoch(), log.epoch_for_offset(1)),
+            (log.latest_epoch(), log.epoch_for_offset(Offset(1))),
             (Some(LeaderEpoch(4)), Some(LeaderEpoch(4)))
         );
     }
@@ -208,10 +215,10 @@ fn a_copy_takes_the_place_of_the_original() {
     for n in 0..60 {
         original.append_as_leader(&mut plain(1, n), LeaderEpoch(i32::try_from(n / 20).unwrap()), n).unwrap();
     }
-    original.increment_log_start_offset(7).unwrap();
+    original.increment_log_start_offset(Offset(7)).unwrap();
     let name = directory::future_directory_name("t", 0);
     let mut copy = Log::create(&two.path().join(&name), Uuid::from_u128(7), config(), 0).unwrap();
-    copy.truncate_fully_and_start_at(7).unwrap();
+    copy.truncate_fully_and_start_at(Offset(7)).unwrap();
     let found = directory::scan(two.path()).unwrap();
     assert_eq!(
         (found[0].topic.as_str(), found[0].partition, found[0].kind),
@@ -219,12 +226,12 @@ fn a_copy_takes_the_place_of_the_original() {
     );
     let mut next = 7;
     while copy.end_offset() < original.end_offset() {
-        let slice = original.read(next, 300, original.end_offset(), true).unwrap();
+        let slice = original.read(Offset(next), 300, original.end_offset(), true).unwrap();
         // The batch that holds the copy's end; here batches have one record each.
         copy.append_as_follower(&slice.to_bytes().unwrap(), LeaderEpoch(9)).unwrap();
-        next = copy.end_offset();
+        next = copy.end_offset().0;
     }
-    let slice = copy.read(50, 500, 60, true).unwrap();
+    let slice = copy.read(Offset(50), 500, Offset(60), true).unwrap();
     copy.rename_directory(&path(two.path())).unwrap();
     let gone = original.rename_for_deletion().unwrap();
     assert!(gone.exists() && !path(one.path()).exists());
@@ -234,8 +241,8 @@ fn a_copy_takes_the_place_of_the_original() {
     copy.append_as_leader(&mut plain(1, 99), LeaderEpoch(4), 99).unwrap();
     let (before, epochs) = (pairs(&copy), copy.end_offset_for_epoch(LeaderEpoch(1)));
     copy.close().unwrap();
-    let options = OpenOptions { log_start_offset: 7, ..Default::default() };
+    let options = OpenOptions { log_start_offset: Offset(7), ..Default::default() };
     let (copy, _) = Log::open(&path(two.path()), config(), options).unwrap();
     assert_eq!((pairs(&copy), copy.end_offset_for_epoch(LeaderEpoch(1))), (before, epochs));
-    assert_eq!((copy.log_start_offset(), copy.end_offset()), (7, 62));
+    assert_eq!((copy.log_start_offset(), copy.end_offset()), (Offset(7), Offset(62)));
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicIsize, Ordering};
 
 use common::plain;
-use ottla_ids::LeaderEpoch;
+use ottla_ids::{LeaderEpoch, Offset};
 use ottla_log::{Log, LogConfig, OpenOptions, TimeQuery};
 use uuid::Uuid;
 
@@ -82,7 +82,7 @@ impl Logs {
     }
 
     fn open(&self, path: &Path) -> Log {
-        let options = OpenOptions { clean_shutdown: true, recovery_point: 12, ..Default::default() };
+        let options = OpenOptions { clean_shutdown: true, recovery_point: Offset(12), ..Default::default() };
         Log::open(path, Arc::clone(&self.config), options).unwrap().0
     }
 
@@ -119,10 +119,13 @@ fn idle_partitions_take_little_memory_and_no_file_handle() {
     assert!(open_files() <= files_before + 5);
     let resting = live_bytes();
     for log in &mut logs {
-        assert_eq!(log.read(0, 500, 12, true).unwrap().position, 0);
-        log.begin_leader_epoch(LeaderEpoch(1), 12);
-        assert_eq!(log.append_as_leader(&mut plain(1, 12), LeaderEpoch(1), 12).unwrap().first_offset, 12);
-        assert_eq!(log.segments().find_time(TimeQuery::AtOrAfter(12)).unwrap().unwrap().offset, 12);
+        assert_eq!(log.read(Offset(0), 500, Offset(12), true).unwrap().position, 0);
+        log.begin_leader_epoch(LeaderEpoch(1), Offset(12));
+        assert_eq!(
+            log.append_as_leader(&mut plain(1, 12), LeaderEpoch(1), 12).unwrap().first_offset,
+            Offset(12)
+        );
+        assert_eq!(log.segments().find_time(TimeQuery::AtOrAfter(12)).unwrap().unwrap().offset, Offset(12));
     }
     assert!(open_files() >= files_before + PARTITIONS, "those that are written to have theirs open");
     for log in &mut logs {

@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use bytes::{Bytes, BytesMut};
-use ottla_ids::LeaderEpoch;
+use ottla_ids::{LeaderEpoch, Offset};
 use ottla_log::{Log, LogConfig, LogError, OpenOptions, TimeQuery, Timed};
 use ottla_wire::records::{BatchBuilder, BatchOptions, Batches};
 use proptest::prelude::*;
@@ -44,10 +44,10 @@ fn truncating_at_the_end_forgets_an_epoch_without_records() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = create(directory.path());
     log.append_as_leader(&mut batch(&[b"a", b"b"], 1, None), LeaderEpoch(0), 1).unwrap();
-    log.begin_leader_epoch(LeaderEpoch(3), 2);
+    log.begin_leader_epoch(LeaderEpoch(3), Offset(2));
     assert_eq!(log.latest_epoch(), Some(LeaderEpoch(3)));
-    log.truncate_to(2).unwrap();
-    assert_eq!((log.latest_epoch(), log.end_offset()), (Some(LeaderEpoch(0)), 2));
+    log.truncate_to(Offset(2)).unwrap();
+    assert_eq!((log.latest_epoch(), log.end_offset()), (Some(LeaderEpoch(0)), Offset(2)));
     drop(log);
     assert_eq!(
         open(directory.path(), OpenOptions::default()).latest_epoch(),
@@ -60,8 +60,8 @@ fn truncating_at_the_end_forgets_an_epoch_without_records() {
 fn values(log: &Log, from: i64, bytes_max: usize) -> Vec<(i64, Bytes)> {
     let mut out: Vec<(i64, Bytes)> = Vec::new();
     let mut next = from;
-    while next < log.end_offset() {
-        let slice = log.read(next, bytes_max, log.end_offset(), true).unwrap();
+    while next < log.end_offset().0 {
+        let slice = log.read(Offset(next), bytes_max, log.end_offset(), true).unwrap();
         assert!(slice.length > 0, "nothing at {next} of {}", log.end_offset());
         for batch in Batches::new(slice.to_bytes().unwrap()) {
             for record in batch.unwrap().records().unwrap() {
@@ -72,7 +72,7 @@ fn values(log: &Log, from: i64, bytes_max: usize) -> Vec<(i64, Bytes)> {
                 }
             }
         }
-        next = next.max(slice.next_offset_max);
+        next = next.max(slice.next_offset_max.0);
     }
     out
 }
@@ -116,11 +116,11 @@ proptest! {
                 Step::Append(records) => {
                     let slices: Vec<&[u8]> = records.iter().map(Vec::as_slice).collect();
                     let info = log.append_as_leader(&mut batch(&slices, 1_000, None), LeaderEpoch(epoch), 1_000).unwrap();
-                    model.push((info.first_offset, records));
+                    model.push((info.first_offset.0, records));
                 }
                 Step::Truncate(share) => {
-                    let target = log.end_offset() * i64::from(share) / 255;
-                    log.truncate_to(target).unwrap();
+                    let target = log.end_offset().0 * i64::from(share) / 255;
+                    log.truncate_to(Offset(target)).unwrap();
                     // A batch that holds the offset goes whole.
                     model.retain(|(first, records)| first + records.len() as i64 <= target);
                 }
@@ -143,9 +143,9 @@ proptest! {
                     file.set_len(length.saturating_sub(u64::from(torn_bytes))).unwrap();
                     log = open(directory.path(), OpenOptions::default());
                     let end = log.end_offset();
-                    model.retain(|(first, records)| first + records.len() as i64 <= end);
+                    model.retain(|(first, records)| first + records.len() as i64 <= end.0);
                     if torn_bytes == 0 {
-                        prop_assert_eq!(end, model.last().map_or(0, |(first, records)| first + records.len() as i64));
+                        prop_assert_eq!(end, Offset(model.last().map_or(0, |(first, records)| first + records.len() as i64)));
                     }
                 }
                 Step::NewEpoch => epoch += 1,
@@ -166,14 +166,17 @@ fn a_read_ends_between_batches_and_before_its_limit() {
     for _ in 0..20 {
         log.append_as_leader(&mut batch(&[b"aaaa", b"bbbb"], 5, None), LeaderEpoch(0), 5).unwrap();
     }
-    let one = log.read(0, 1, 40, true).unwrap();
-    assert_eq!(one.next_offset_max, 2);
-    assert_eq!(log.read(0, 1, 40, false).unwrap().length, 0);
-    let limited = log.read(3, 1_000_000, 6, true).unwrap();
+    let one = log.read(Offset(0), 1, Offset(40), true).unwrap();
+    assert_eq!(one.next_offset_max, Offset(2));
+    assert_eq!(log.read(Offset(0), 1, Offset(40), false).unwrap().length, 0);
+    let limited = log.read(Offset(3), 1_000_000, Offset(6), true).unwrap();
     assert_eq!(limited.length, 2 * one.length);
-    assert_eq!(limited.next_offset_max, 6);
-    assert_eq!(log.read(40, 1_000, 40, true).unwrap().length, 0);
-    assert!(matches!(log.read(41, 1_000, 41, true), Err(LogError::OffsetOutOfRange { start: 0, end: 40 })));
+    assert_eq!(limited.next_offset_max, Offset(6));
+    assert_eq!(log.read(Offset(40), 1_000, Offset(40), true).unwrap().length, 0);
+    assert!(matches!(
+        log.read(Offset(41), 1_000, Offset(41), true),
+        Err(LogError::OffsetOutOfRange { start: Offset(0), end: Offset(40) })
+    ));
 }
 
 /// I28: an index, a snapshot, the epochs: deleting any of them costs time only.
@@ -202,7 +205,7 @@ fn caches_are_made_anew() {
         for clean_shutdown in [true, false] {
             let mut log = open(
                 directory.path(),
-                OpenOptions { clean_shutdown, recovery_point: 60, ..Default::default() },
+                OpenOptions { clean_shutdown, recovery_point: Offset(60), ..Default::default() },
             );
             assert_eq!(values(&log, 0, 700), expected, "without {cache}");
             assert_eq!(
@@ -265,19 +268,20 @@ fn times_are_found_inside_batches() {
             .unwrap()
             .map(|found| (found.offset, found.timestamp))
     };
-    assert_eq!(at(0), Some((0, 0)));
-    assert_eq!(at(1), Some((1, 10)));
-    assert_eq!(at(4_211), Some((128, 4_220)));
+    assert_eq!(at(0), Some((Offset(0), 0)));
+    assert_eq!(at(1), Some((Offset(1), 10)));
+    assert_eq!(at(4_211), Some((Offset(128), 4_220)));
     assert_eq!(at(4_921), None);
     let last = log.segments().find_time(TimeQuery::Newest).unwrap().unwrap();
-    assert_eq!((last.offset, last.timestamp), (149, 4_920));
+    assert_eq!((last.offset, last.timestamp), (Offset(149), 4_920));
     // Clients can make a batch take seconds to decompress. Nothing else may wait for that, so it needs neither the log nor its files.
-    let Timed::Batch(batch) = log.segments().timed_batch(TimeQuery::AtOrAfter(4_211), 0).unwrap() else {
+    let Timed::Batch(batch) = log.segments().timed_batch(TimeQuery::AtOrAfter(4_211), Offset(0)).unwrap()
+    else {
         panic!("a batch")
     };
     drop((log, directory));
     let found = batch.first_record().unwrap().unwrap();
-    assert_eq!((found.offset, found.timestamp, found.leader_epoch), (128, 4_220, LeaderEpoch(0)));
+    assert_eq!((found.offset, found.timestamp, found.leader_epoch), (Offset(128), 4_220, LeaderEpoch(0)));
 }
 
 #[test]
@@ -288,16 +292,16 @@ fn retention_takes_whole_segments_oldest_first_and_below_the_high_watermark() {
         log.append_as_leader(&mut batch(&[&[0; 100]], n, None), LeaderEpoch(0), n).unwrap();
     }
     log.set_config(LogConfig { retention_bytes: 5_000, retention_ms: -1, ..config() });
-    assert!(log.delete_old_segments(1_000, 5).unwrap().is_empty());
-    assert!(!log.delete_old_segments(1_000, 100).unwrap().is_empty());
+    assert!(log.delete_old_segments(1_000, Offset(5)).unwrap().is_empty());
+    assert!(!log.delete_old_segments(1_000, Offset(100)).unwrap().is_empty());
     assert!((5_000..8_000).contains(&log.size_bytes()), "{}", log.size_bytes());
     let start = log.log_start_offset();
-    assert!(start > 0);
-    assert_eq!(values(&log, start, 900).len(), usize::try_from(100 - start).unwrap());
-    assert!(matches!(log.read(start - 1, 10, 100, true), Err(LogError::OffsetOutOfRange { .. })));
+    assert!(start > Offset(0));
+    assert_eq!(values(&log, start.0, 900).len(), usize::try_from(Offset(100) - start).unwrap());
+    assert!(matches!(log.read(start - 1, 10, Offset(100), true), Err(LogError::OffsetOutOfRange { .. })));
     log.set_config(LogConfig { retention_ms: 10, ..config() });
-    log.delete_old_segments(100_000, 100).unwrap();
-    assert_eq!((log.log_start_offset(), log.end_offset()), (100, 100));
+    log.delete_old_segments(100_000, Offset(100)).unwrap();
+    assert_eq!((log.log_start_offset(), log.end_offset()), (Offset(100), Offset(100)));
 }
 
 /// A log that was moved is another one: a flush that was begun before says nothing of it.
@@ -311,6 +315,6 @@ fn a_flush_counts_for_the_log_that_it_was_begun_with() {
     assert!(ticket.sync().is_err(), "its directory has another name");
     let mut new = create(second.path());
     assert!(!new.has_begun(&ticket));
-    assert_eq!(new.finish_flush(ticket).unwrap(), 0);
+    assert_eq!(new.finish_flush(ticket).unwrap(), Offset(0));
     assert!(new.is_usable());
 }

@@ -5,7 +5,7 @@
 mod common;
 
 use common::{create, plain};
-use ottla_ids::LeaderEpoch;
+use ottla_ids::{LeaderEpoch, Offset};
 use ottla_log::LogConfig;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -22,7 +22,10 @@ fn a_flush_that_can_open_no_file_can_be_tried_again() {
     let flushed = log.flush();
     setrlimit(Resource::Nofile, usual).unwrap();
     let offsets: Vec<_> = appended.into_iter().map(|info| info.unwrap().first_offset).collect();
-    assert_eq!((offsets, log.recovery_point()), (vec![1, 2, 3, 4], 0));
+    assert_eq!(
+        (offsets, log.recovery_point()),
+        (vec![Offset(1), Offset(2), Offset(3), Offset(4)], Offset(0))
+    );
     assert!(flushed.unwrap_err().is_passing());
-    assert_eq!(log.flush().unwrap(), 5);
+    assert_eq!(log.flush().unwrap(), Offset(5));
 }

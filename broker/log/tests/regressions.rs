@@ -5,7 +5,7 @@
 mod common;
 
 use common::{abort, create, idempotent, path, plain, transactional};
-use ottla_ids::LeaderEpoch;
+use ottla_ids::{LeaderEpoch, Offset};
 use ottla_log::{Log, LogConfig, OpenOptions, TimeQuery};
 use uuid::Uuid;
 
@@ -26,7 +26,7 @@ fn open(root: &std::path::Path, options: OpenOptions) -> Log {
 }
 
 fn clean(recovery_point: i64) -> OpenOptions {
-    OpenOptions { clean_shutdown: true, recovery_point, ..Default::default() }
+    OpenOptions { clean_shutdown: true, recovery_point: Offset(recovery_point), ..Default::default() }
 }
 
 fn files(root: &std::path::Path, extension: &str) -> Vec<std::path::PathBuf> {
@@ -47,11 +47,11 @@ fn aborted_transactions_survive_a_crash_behind_a_later_snapshot() {
     log.append_as_leader(&mut abort(9), LeaderEpoch(0), 5).unwrap();
     log.roll().unwrap();
     log.append_as_leader(&mut plain(1, 6), LeaderEpoch(0), 6).unwrap();
-    let before = log.segments().aborted_transactions(0, 3).unwrap();
+    let before = log.segments().aborted_transactions(Offset(0), Offset(3)).unwrap();
     assert_eq!(before.len(), 1);
     drop(log);
     let log = open(directory.path(), OpenOptions::default());
-    assert_eq!(log.segments().aborted_transactions(0, 3).unwrap(), before);
+    assert_eq!(log.segments().aborted_transactions(Offset(0), Offset(3)).unwrap(), before);
 }
 
 /// As Kafka has it: without another open transaction the last stable offset of an abort is the one behind its marker.
@@ -61,7 +61,10 @@ fn an_abort_notes_the_last_stable_offset_behind_it() {
     let mut log = create(directory.path(), config());
     log.append_as_leader(&mut transactional(9, 0, b"k", b"v"), LeaderEpoch(0), 5).unwrap();
     log.append_as_leader(&mut abort(9), LeaderEpoch(0), 5).unwrap();
-    assert_eq!(log.segments().aborted_transactions(0, 2).unwrap()[0].last_stable_offset, 2);
+    assert_eq!(
+        log.segments().aborted_transactions(Offset(0), Offset(2)).unwrap()[0].last_stable_offset,
+        Offset(2)
+    );
 }
 
 #[test]
@@ -88,15 +91,18 @@ fn times_are_found_without_time_indexes() {
         std::fs::remove_file(file).unwrap();
     }
     let log = open(directory.path(), clean(60));
-    assert_eq!(log.segments().find_time(TimeQuery::AtOrAfter(3)).unwrap().map(|found| found.offset), Some(3));
+    assert_eq!(
+        log.segments().find_time(TimeQuery::AtOrAfter(3)).unwrap().map(|found| found.offset),
+        Some(Offset(3))
+    );
 }
 
 #[test]
 fn truncation_below_the_log_start_takes_it_along() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = filled(directory.path(), 10);
-    log.increment_log_start_offset(8).unwrap();
-    log.truncate_to(5).unwrap();
+    log.increment_log_start_offset(Offset(8)).unwrap();
+    log.truncate_to(Offset(5)).unwrap();
     assert!(log.log_start_offset() <= log.end_offset());
 }
 
@@ -114,7 +120,7 @@ fn a_damaged_swap_file_beside_the_old_segment_is_dropped() {
     filled(directory.path(), 3).close().unwrap();
     let swap = path(directory.path()).join("00000000000000000000.log.swap");
     std::fs::write(&swap, b"x").unwrap();
-    assert_eq!(open(directory.path(), OpenOptions::default()).end_offset(), 3);
+    assert_eq!(open(directory.path(), OpenOptions::default()).end_offset(), Offset(3));
     assert!(!swap.exists());
 }
 
@@ -142,7 +148,7 @@ fn a_wrong_index_of_an_old_segment_costs_time_only() {
     }
     std::fs::write(&index, bytes).unwrap();
     let log = open(directory.path(), clean(60));
-    let slice = log.read(10, 1_000, 60, true).unwrap();
+    let slice = log.read(Offset(10), 1_000, Offset(60), true).unwrap();
     let first = ottla_wire::records::BatchHeader::parse(&slice.to_bytes().unwrap()).unwrap();
     assert_eq!(first.base_offset, 10);
 }
@@ -154,7 +160,7 @@ fn a_short_data_file_behind_the_marker_of_a_clean_stop_keeps_its_prefix() {
     let file = std::fs::OpenOptions::new().write(true).open(&files(directory.path(), "log")[0]).unwrap();
     let length = file.metadata().unwrap().len();
     file.set_len(length / 10 * 3).unwrap();
-    assert_eq!(open(directory.path(), clean(10)).end_offset(), 3);
+    assert_eq!(open(directory.path(), clean(10)).end_offset(), Offset(3));
 }
 
 #[test]
@@ -166,7 +172,7 @@ fn a_wrong_index_of_the_active_segment_costs_no_data() {
     let last = bytes.len() - 1;
     bytes[last] ^= 0x15;
     std::fs::write(&index, bytes).unwrap();
-    assert_eq!(open(directory.path(), clean(10)).end_offset(), 10);
+    assert_eq!(open(directory.path(), clean(10)).end_offset(), Offset(10));
 }
 
 #[test]
@@ -179,7 +185,7 @@ fn idle_producers_are_forgotten() {
     }
     let day_ms = log.config().producer_id_expiration_ms;
     for (now_ms, known) in [(5, 100), (5 + day_ms, 100), (6 + day_ms, 0)] {
-        log.delete_old_segments(now_ms, 0).unwrap();
+        log.delete_old_segments(now_ms, Offset(0)).unwrap();
         assert_eq!(log.producers().producers().count(), known, "at {now_ms}");
     }
 }
@@ -196,14 +202,14 @@ fn a_producer_that_writes_is_known_whatever_timestamps_its_records_have() {
     for sequence in 0..50 {
         log.append_as_leader(&mut idempotent(9, sequence), LeaderEpoch(0), now_ms).unwrap();
         now_ms += hour_ms;
-        log.delete_old_segments(now_ms, 0).unwrap();
+        log.delete_old_segments(now_ms, Offset(0)).unwrap();
         let again = log.append_as_leader(&mut idempotent(9, sequence), LeaderEpoch(0), now_ms).unwrap();
         assert!(again.is_duplicate, "record {sequence}");
     }
     log.close().unwrap();
     let mut log = open(directory.path(), clean(50));
     // It may have written a moment before the stop.
-    log.delete_old_segments(now_ms, 0).unwrap();
+    log.delete_old_segments(now_ms, Offset(0)).unwrap();
     assert!(log.append_as_leader(&mut idempotent(9, 49), LeaderEpoch(0), now_ms).unwrap().is_duplicate);
 }
 
@@ -219,7 +225,7 @@ fn opening_after_a_clean_stop_walks_no_old_segment() {
         let length = usize::try_from(std::fs::metadata(file).unwrap().len()).unwrap();
         std::fs::write(file, vec![0xff; length]).unwrap();
     }
-    assert_eq!(open(directory.path(), clean(200)).end_offset(), 200);
+    assert_eq!(open(directory.path(), clean(200)).end_offset(), Offset(200));
 }
 
 /// The tail of a closed segment was not synced and is lost, but the segment behind it has its name. The log would end behind
@@ -236,7 +242,7 @@ fn a_lost_tail_of_a_closed_segment_leaves_no_hole() {
     file.set_len(file.metadata().unwrap().len() - one).unwrap();
     let next: i64 = data[2].file_stem().unwrap().to_str().unwrap().parse().unwrap();
     let (log, report) = Log::open(&path(directory.path()), config(), OpenOptions::default()).unwrap();
-    assert_eq!((log.end_offset(), report.cut_at), (next - 1, Some(next - 1)));
+    assert_eq!((log.end_offset(), report.cut_at), (Offset(next - 1), Some(Offset(next - 1))));
     assert_eq!(files(directory.path(), "log").len(), 2);
 }
 
@@ -258,7 +264,7 @@ fn gaps_that_compaction_left_on_the_leader_are_no_holes() {
     drop(log);
     let mut log = open(directory.path(), OpenOptions::default());
     assert_eq!(offsets(&log), expected);
-    log.truncate_to(3_000_000_400).unwrap();
+    log.truncate_to(Offset(3_000_000_400)).unwrap();
     log.append_as_leader(&mut plain(1, 5), LeaderEpoch(1), 5).unwrap();
     let left = offsets(&log);
     drop(log);
@@ -278,7 +284,7 @@ fn a_flipped_byte_in_any_cache_changes_nothing_after_a_crash() {
     log.roll().unwrap();
     log.append_as_leader(&mut plain(1, 11), LeaderEpoch(3), 11).unwrap();
     let observe = |log: &Log| {
-        let aborted = log.segments().aborted_transactions(0, 40).unwrap();
+        let aborted = log.segments().aborted_transactions(Offset(0), Offset(40)).unwrap();
         let times: Vec<_> =
             (0..12).map(|time| log.segments().find_time(TimeQuery::AtOrAfter(time)).unwrap()).collect();
         (
@@ -328,16 +334,16 @@ fn a_sequence_of_an_ended_transaction_is_no_repetition_wherever_the_state_comes_
 
     log.append_as_leader(&mut transactional(9, 1, b"k", b"next"), LeaderEpoch(0), 5).unwrap();
     assert!(is_refused(&mut log), "with the next transaction open");
-    log.truncate_to(2).unwrap();
+    log.truncate_to(Offset(2)).unwrap();
     assert!(is_refused(&mut log), "after a cut");
 
     let elsewhere = tempfile::tempdir().unwrap();
     let mut follower = create(elsewhere.path(), config());
-    let all = log.read(0, 1 << 20, log.end_offset(), true).unwrap().to_bytes().unwrap();
+    let all = log.read(Offset(0), 1 << 20, log.end_offset(), true).unwrap().to_bytes().unwrap();
     follower.append_as_follower(&all, LeaderEpoch(0)).unwrap();
     assert!(is_refused(&mut follower), "on a follower that comes to lead");
 
-    log.truncate_to(1).unwrap();
+    log.truncate_to(Offset(1)).unwrap();
     let repeated = log.append_as_leader(&mut transactional(9, 0, b"k", b"v"), LeaderEpoch(0), 5).unwrap();
     assert!(repeated.is_duplicate, "the marker was cut: its transaction is open again");
 }
@@ -365,7 +371,7 @@ fn every_batch_in_flight_is_known_after_a_restart() {
         let end = log.end_offset();
         let options = if is_clean {
             log.close().unwrap();
-            clean(end)
+            clean(end.0)
         } else {
             let recovery_point = log.flush().unwrap();
             drop(log);
@@ -373,7 +379,11 @@ fn every_batch_in_flight_is_known_after_a_restart() {
         };
         let mut log = open(directory.path(), options);
         for sequence in 2..7 {
-            assert_eq!(repeated(&mut log, sequence), (true, i64::from(sequence) * 2), "{rolls} {is_clean}");
+            assert_eq!(
+                repeated(&mut log, sequence),
+                (true, Offset(i64::from(sequence) * 2)),
+                "{rolls} {is_clean}"
+            );
         }
         assert_eq!(repeated(&mut log, 7), (false, end));
     }
@@ -391,14 +401,14 @@ fn a_transaction_whose_marker_was_deleted_stays_ended_after_a_crash() {
     log.append_as_leader(&mut abort(9), LeaderEpoch(0), 5).unwrap();
     log.roll().unwrap();
     log.append_as_leader(&mut plain(1, 6), LeaderEpoch(0), 6).unwrap();
-    log.increment_log_start_offset(2).unwrap();
-    assert!(!log.delete_old_segments(6, 3).unwrap().is_empty());
+    log.increment_log_start_offset(Offset(2)).unwrap();
+    assert!(!log.delete_old_segments(6, Offset(3)).unwrap().is_empty());
     drop(log);
     for snapshot in files(directory.path(), "snapshot") {
         std::fs::write(snapshot, "").unwrap();
     }
     std::fs::write(older, with_open_transaction).unwrap();
-    assert_eq!(open(directory.path(), OpenOptions::default()).last_stable_offset(3), 3);
+    assert_eq!(open(directory.path(), OpenOptions::default()).last_stable_offset(Offset(3)), Offset(3));
 }
 
 /// The leader took the batch before somebody lowered `segment.bytes`. The follower would fetch it again and again.
@@ -408,5 +418,5 @@ fn a_follower_takes_a_batch_that_is_larger_than_its_segments() {
     let mut log = create(directory.path(), LogConfig { segment_bytes: 100, ..config() });
     assert!(log.append_as_leader(&mut plain(50, 5), LeaderEpoch(0), 5).is_err());
     log.append_as_follower(&plain(50, 5).freeze(), LeaderEpoch(0)).unwrap();
-    assert_eq!(log.end_offset(), 50);
+    assert_eq!(log.end_offset(), Offset(50));
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use common::path;
-use ottla_ids::LeaderEpoch;
+use ottla_ids::{LeaderEpoch, Offset};
 use ottla_log::{Log, LogConfig, OpenOptions, TimeQuery};
 use ottla_wire::records::{BatchBuilder, BatchOptions, Batches};
 
@@ -43,10 +43,10 @@ fn value(offset: i64) -> Vec<u8> {
 fn work(root: &std::path::Path) {
     let mut log = open(root);
     let mut out = std::io::stdout().lock();
-    let mut steps = log.end_offset();
+    let mut steps = log.end_offset().0;
     loop {
         steps += 1;
-        let end = log.end_offset();
+        let end = log.end_offset().0;
         let mut builder = BatchBuilder::new(BatchOptions::default());
         for offset in end..=end + steps % 4 {
             builder.add(offset, None, Some(&value(offset)), &[]).unwrap();
@@ -67,10 +67,10 @@ fn work(root: &std::path::Path) {
 
 fn check(root: &std::path::Path, told: i64) -> i64 {
     let log = open(root);
-    assert!(log.end_offset() >= told, "ends at {}, told of {told}", log.end_offset());
+    assert!(log.end_offset() >= Offset(told), "ends at {}, told of {told}", log.end_offset());
     let mut next = 0;
-    while next < log.end_offset() {
-        let slice = log.read(next, 1 << 20, log.end_offset(), true).unwrap();
+    while Offset(next) < log.end_offset() {
+        let slice = log.read(Offset(next), 1 << 20, log.end_offset(), true).unwrap();
         for batch in Batches::new(slice.to_bytes().unwrap()) {
             let batch = batch.unwrap();
             batch.verify_crc().unwrap();
@@ -82,7 +82,7 @@ fn check(root: &std::path::Path, told: i64) -> i64 {
                     log.segments()
                         .find_time(TimeQuery::AtOrAfter(next))
                         .unwrap()
-                        .is_some_and(|found| found.offset == next)
+                        .is_some_and(|found| found.offset == Offset(next))
                 );
                 next += 1;
             }

@@ -8,7 +8,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
-use ottla_ids::LeaderEpoch;
+use ottla_ids::{LeaderEpoch, Offset};
 
 /// Epoch of a request that begins a session.
 pub const INITIAL_EPOCH: i32 = 0;
@@ -67,7 +67,7 @@ pub struct PartitionKey {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PartitionRequest {
     /// The first offset wanted.
-    pub fetch_offset: i64,
+    pub fetch_offset: Offset,
     /// `partition_max_bytes`.
     pub bytes_max: i32,
     /// The leader epoch that the client knows; -1: none.
@@ -75,9 +75,9 @@ pub struct PartitionRequest {
     /// Epoch of the last record that the follower has; -1: none.
     pub last_fetched_epoch: LeaderEpoch,
     /// First offset of a follower's log; -1: a consumer.
-    pub log_start_offset: i64,
+    pub log_start_offset: Offset,
     /// The high watermark that a follower knows; -1 or `i64::MAX`: not told.
-    pub high_watermark: i64,
+    pub high_watermark: Offset,
 }
 
 /// What an answer says of one partition, as far as a session compares it.
@@ -86,9 +86,9 @@ pub struct PartitionAnswer {
     /// Kafka's error code; 0: none.
     pub error_code: i16,
     /// High watermark.
-    pub high_watermark: i64,
+    pub high_watermark: Offset,
     /// First offset of the log.
-    pub log_start_offset: i64,
+    pub log_start_offset: Offset,
     /// Bytes of records.
     pub records_bytes: usize,
     /// A diverging epoch or a preferred replica: always told.
@@ -98,8 +98,8 @@ pub struct PartitionAnswer {
 /// What the client last heard about a partition. `None`: nothing, or an error that must be corrected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Told {
-    high_watermark: i64,
-    log_start_offset: i64,
+    high_watermark: Offset,
+    log_start_offset: Offset,
 }
 
 /// One partition of a session.
@@ -503,20 +503,20 @@ mod tests {
 
     fn at(fetch_offset: i64) -> PartitionRequest {
         PartitionRequest {
-            fetch_offset,
+            fetch_offset: Offset(fetch_offset),
             bytes_max: 1 << 20,
             current_leader_epoch: LeaderEpoch::UNKNOWN,
             last_fetched_epoch: LeaderEpoch::UNKNOWN,
-            log_start_offset: -1,
-            high_watermark: -1,
+            log_start_offset: Offset::UNKNOWN,
+            high_watermark: Offset::UNKNOWN,
         }
     }
 
     fn answer(high_watermark: i64, records_bytes: usize) -> PartitionAnswer {
         PartitionAnswer {
             error_code: 0,
-            high_watermark,
-            log_start_offset: 0,
+            high_watermark: Offset(high_watermark),
+            log_start_offset: Offset(0),
             records_bytes,
             must_tell: false,
         }
@@ -573,7 +573,7 @@ mod tests {
         round(&mut session, &[]);
         assert!(!session.has_news(0, &answer(5, 0)));
         assert!(session.has_news(0, &answer(6, 0)));
-        assert!(session.has_news(0, &PartitionAnswer { log_start_offset: 2, ..answer(5, 0) }));
+        assert!(session.has_news(0, &PartitionAnswer { log_start_offset: Offset(2), ..answer(5, 0) }));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! What a leader knows: the progress of each follower, the committed ISR, and the ISR that it has proposed.
 
-use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
+use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 
 use crate::partition::{Assignment, Effect, Effects, IsrAnswer, IsrState, Now};
 
@@ -25,9 +25,9 @@ pub struct FollowerView {
     /// Broker epoch of its last fetch; -1 if unknown.
     pub broker_epoch: BrokerEpoch,
     /// Its next offset; -1 if unknown.
-    pub log_end: i64,
+    pub log_end: Offset,
     /// First offset of its log; -1 if unknown.
-    pub log_start: i64,
+    pub log_start: Offset,
     /// When it last had the whole log of the leader; 0 if not since this leader was elected.
     pub last_caught_up_ms: u64,
     /// When it last fetched; 0 if not since this leader was elected.
@@ -43,13 +43,13 @@ pub struct FollowerView {
 pub(crate) struct Progress {
     pub(crate) broker: BrokerId,
     broker_epoch: BrokerEpoch,
-    log_end: i64,
-    log_start: i64,
+    log_end: Offset,
+    log_start: Offset,
     last_caught_up_ms: u64,
     last_fetch_ms: u64,
     /// End of the leader's log at the first fetch of the current offset. If a later fetch reaches it, the follower had caught up at
     /// that time, which is `first_fetch_ms`.
-    leader_end_at_fetch: i64,
+    leader_end_at_fetch: Offset,
     first_fetch_ms: u64,
     eligible: bool,
     /// Do not propose it before this time.
@@ -88,7 +88,7 @@ pub(crate) struct Leader {
     broker_id: BrokerId,
     pub(crate) leader_epoch: LeaderEpoch,
     pub(crate) partition_epoch: PartitionEpoch,
-    pub(crate) epoch_start_offset: i64,
+    pub(crate) epoch_start_offset: Offset,
     pub(crate) isr: Vec<BrokerId>,
     pub(crate) pending: Pending,
     pub(crate) followers: Vec<Progress>,
@@ -120,12 +120,12 @@ impl Leader {
             self.followers.push(Progress {
                 broker,
                 broker_epoch: BrokerEpoch::UNKNOWN,
-                log_end: -1,
-                log_start: -1,
+                log_end: Offset::UNKNOWN,
+                log_start: Offset::UNKNOWN,
                 last_caught_up_ms,
                 last_fetch_ms: 0,
                 first_fetch_ms: 0,
-                leader_end_at_fetch: -1,
+                leader_end_at_fetch: Offset::UNKNOWN,
                 eligible: false,
                 propose_after_ms: 0,
             });
@@ -174,9 +174,9 @@ impl Leader {
         now_ms: u64,
         broker: BrokerId,
         broker_epoch: BrokerEpoch,
-        offset: i64,
-        log_start: i64,
-        leader_end: i64,
+        offset: Offset,
+        log_start: Offset,
+        leader_end: Offset,
         eligible: bool,
     ) -> bool {
         let Some(follower) = self.followers.iter_mut().find(|follower| follower.broker == broker) else {
@@ -187,7 +187,7 @@ impl Leader {
         }
         if offset >= leader_end {
             follower.last_caught_up_ms = follower.last_caught_up_ms.max(now_ms);
-        } else if follower.leader_end_at_fetch >= 0 && offset >= follower.leader_end_at_fetch {
+        } else if follower.leader_end_at_fetch.is_known() && offset >= follower.leader_end_at_fetch {
             follower.last_caught_up_ms = follower.last_caught_up_ms.max(follower.first_fetch_ms);
         }
         // A request that was sent ahead repeats the offset. The follower goes on with the answer to the first one, which has less.
@@ -204,7 +204,7 @@ impl Leader {
 
     /// The log will grow beyond `before`: followers that had everything were caught up until now. Without this,
     /// followers of an idle partition would have to keep fetching to show that.
-    pub(crate) fn log_grew(&mut self, now_ms: u64, before: i64) {
+    pub(crate) fn log_grew(&mut self, now_ms: u64, before: Offset) {
         for follower in &mut self.followers {
             if follower.log_end == before {
                 follower.last_caught_up_ms = follower.last_caught_up_ms.max(now_ms);
@@ -236,7 +236,13 @@ impl Leader {
 
     /// Smallest log end of the maximal ISR and of followers that are about to join. Without the latter, the high
     /// watermark would always stay ahead of a fast follower.
-    pub(crate) fn least_log_end(&self, now_ms: u64, own_end: i64, leader_end: i64, lag_ms_max: u64) -> i64 {
+    pub(crate) fn least_log_end(
+        &self,
+        now_ms: u64,
+        own_end: Offset,
+        leader_end: Offset,
+        lag_ms_max: u64,
+    ) -> Offset {
         let mut least = own_end;
         for follower in &self.followers {
             let waits_to_join = || follower.eligible && follower.is_caught_up(now_ms, leader_end, lag_ms_max);
@@ -247,7 +253,13 @@ impl Leader {
         least
     }
 
-    pub(crate) fn try_expand(&mut self, now: Now, broker: BrokerId, high_watermark: i64, out: &mut Effects) {
+    pub(crate) fn try_expand(
+        &mut self,
+        now: Now,
+        broker: BrokerId,
+        high_watermark: Offset,
+        out: &mut Effects,
+    ) {
         if !matches!(self.pending, Pending::None) || !now.has_lease() || self.isr.contains(&broker) {
             return;
         }
@@ -266,7 +278,7 @@ impl Leader {
 
     /// A replica may join when it has all committed records and everything that the leader had when its epoch began,
     /// because an earlier leader may have committed that.
-    fn may_join(&self, now_ms: u64, broker: BrokerId, high_watermark: i64) -> bool {
+    fn may_join(&self, now_ms: u64, broker: BrokerId, high_watermark: Offset) -> bool {
         let least = high_watermark.max(self.epoch_start_offset);
         self.followers.iter().any(|follower| {
             follower.broker == broker
@@ -276,14 +288,14 @@ impl Leader {
         })
     }
 
-    pub(crate) fn try_expand_any(&mut self, now: Now, high_watermark: i64, out: &mut Effects) {
+    pub(crate) fn try_expand_any(&mut self, now: Now, high_watermark: Offset, out: &mut Effects) {
         for index in 0..self.followers.len() {
             let broker = self.followers[index].broker;
             self.try_expand(now, broker, high_watermark, out);
         }
     }
 
-    pub(crate) fn try_shrink(&mut self, now_ms: u64, leader_end: i64, lag_ms_max: u64, out: &mut Effects) {
+    pub(crate) fn try_shrink(&mut self, now_ms: u64, leader_end: Offset, lag_ms_max: u64, out: &mut Effects) {
         if !matches!(self.pending, Pending::None) {
             return;
         }
@@ -412,7 +424,7 @@ impl Leader {
 }
 
 impl Progress {
-    fn is_caught_up(&self, now_ms: u64, leader_end: i64, lag_ms_max: u64) -> bool {
+    fn is_caught_up(&self, now_ms: u64, leader_end: Offset, lag_ms_max: u64) -> bool {
         self.log_end == leader_end
             || (self.last_caught_up_ms > 0 && now_ms.saturating_sub(self.last_caught_up_ms) <= lag_ms_max)
     }

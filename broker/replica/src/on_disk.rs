@@ -4,7 +4,7 @@
 //! directories, and reconnect disks after weeks. So the topic id in a directory decides whose records it contains. If no replica
 //! needs the records, the directory is renamed and not deleted, because only people can tell whether the records matter.
 
-use ottla_ids::LeaderEpoch;
+use ottla_ids::{LeaderEpoch, Offset};
 
 /// How far a log reaches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -12,7 +12,7 @@ pub struct LogEnd {
     /// Leader epoch of the last record; -1: there is none.
     pub last_epoch: LeaderEpoch,
     /// Next offset.
-    pub end_offset: i64,
+    pub end_offset: Offset,
 }
 
 impl LogEnd {
@@ -92,8 +92,10 @@ mod tests {
     fn found(topic: &str, end: Option<(i32, i64)>) -> Found<'_> {
         Found {
             topic,
-            end: end
-                .map(|(last_epoch, end_offset)| LogEnd { last_epoch: LeaderEpoch(last_epoch), end_offset }),
+            end: end.map(|(last_epoch, end_offset)| LogEnd {
+                last_epoch: LeaderEpoch(last_epoch),
+                end_offset: Offset(end_offset),
+            }),
         }
     }
 

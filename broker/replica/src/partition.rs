@@ -4,7 +4,7 @@
 //! KIP-497 (only the controller changes an ISR; until the image has it, the *maximal* ISR counts), KIP-841 and KIP-903 (which replicas
 //! can join), and KIP-966 (the high watermark does not move while the ISR is smaller than `min.insync.replicas`).
 
-use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
+use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 
 use crate::follower::adopted_high_watermark;
 use crate::leader::{FollowerView, IsrMember, Leader, Pending};
@@ -53,11 +53,11 @@ pub struct Assignment {
     /// The ISR.
     pub isr: Vec<BrokerId>,
     /// First offset of the local log.
-    pub log_start: i64,
+    pub log_start: Offset,
     /// Next offset of the local log.
-    pub log_end: i64,
+    pub log_end: Offset,
     /// Next offset of the local log of which everything before is on disk.
-    pub synced_end: i64,
+    pub synced_end: Offset,
     /// Who might lead without knowing better.
     pub rivals: Rivals,
 }
@@ -98,17 +98,17 @@ pub enum Input {
     /// The log grew (leader).
     Appended {
         /// Next offset.
-        log_end: i64,
+        log_end: Offset,
     },
     /// Everything before the offset is on disk.
     Synced {
         /// First offset that may be not.
-        synced_end: i64,
+        synced_end: Offset,
     },
     /// The log's start moved up.
     LogStartMoved {
         /// First offset.
-        log_start: i64,
+        log_start: Offset,
     },
     /// A follower asked for records, which says that it holds all before (leader).
     FollowerFetched {
@@ -117,9 +117,9 @@ pub enum Input {
         /// Its broker epoch; -1: it did not say.
         broker_epoch: BrokerEpoch,
         /// Where it fetches.
-        fetch_offset: i64,
+        fetch_offset: Offset,
         /// The first offset of its log.
-        log_start: i64,
+        log_start: Offset,
         /// Whether the image has it registered with this epoch, not fenced and not shutting down.
         eligible: bool,
     },
@@ -153,16 +153,16 @@ pub enum Input {
         /// Leader epoch under which it was fetched.
         leader_epoch: LeaderEpoch,
         /// The leader's high watermark.
-        high_watermark: i64,
+        high_watermark: Offset,
         /// The own log's next offset now.
-        log_end: i64,
+        log_end: Offset,
     },
     /// The log was cut (follower, or recovery).
     Truncated {
         /// Its first offset now.
-        log_start: i64,
+        log_start: Offset,
         /// Its next offset now.
-        log_end: i64,
+        log_end: Offset,
     },
     /// Time passed: lagging followers leave, unanswered proposals are sent again.
     Tick,
@@ -172,7 +172,7 @@ pub enum Input {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// The high watermark moved: release acks and wake consumers.
-    HighWatermarkAdvanced(i64),
+    HighWatermarkAdvanced(Offset),
     /// Ask the controller for this ISR; answered by [`Input::IsrAnswered`]. The own epoch is -1: the shell fills it in.
     ProposeIsr {
         /// All members.
@@ -191,7 +191,7 @@ pub enum Effect {
         /// The epoch to write into batches and into the epoch cache.
         leader_epoch: LeaderEpoch,
         /// First offset of the epoch.
-        start_offset: i64,
+        start_offset: Offset,
     },
     /// Brokers that led before may not know it ([`PartitionMachine::predecessors`]): ask them, and tell by
     /// [`Input::PredecessorSettled`]. Comes again as long as that is so.
@@ -242,16 +242,16 @@ pub struct PartitionMachine {
     /// The last epoch in which this replica led until it went offline; -1: none.
     given_up_epoch: LeaderEpoch,
     predecessors: Predecessors,
-    high_watermark: i64,
-    log_start: i64,
-    log_end: i64,
-    synced_end: i64,
+    high_watermark: Offset,
+    log_start: Offset,
+    log_end: Offset,
+    synced_end: Offset,
 }
 
 impl PartitionMachine {
     /// A replica without a role. `high_watermark` is the checkpointed one.
-    pub fn new(broker_id: BrokerId, options: MachineOptions, high_watermark: i64) -> Self {
-        let high_watermark = high_watermark.max(0);
+    pub fn new(broker_id: BrokerId, options: MachineOptions, high_watermark: Offset) -> Self {
+        let high_watermark = high_watermark.max(Offset::ZERO);
         Self {
             broker_id,
             options,
@@ -259,9 +259,9 @@ impl PartitionMachine {
             given_up_epoch: LeaderEpoch::UNKNOWN,
             predecessors: Predecessors::default(),
             high_watermark,
-            log_start: 0,
+            log_start: Offset::ZERO,
             log_end: high_watermark,
-            synced_end: 0,
+            synced_end: Offset::ZERO,
         }
     }
 
@@ -444,7 +444,7 @@ impl PartitionMachine {
         self.role = Role::Offline;
     }
 
-    fn appended(&mut self, now: Now, log_end: i64, out: &mut Effects) {
+    fn appended(&mut self, now: Now, log_end: Offset, out: &mut Effects) {
         let before = self.log_end;
         self.log_end = log_end.max(before);
         if let Role::Leader(leader) = &mut self.role {
@@ -453,7 +453,7 @@ impl PartitionMachine {
         }
     }
 
-    fn log_start_moved(&mut self, log_start: i64, out: &mut Effects) {
+    fn log_start_moved(&mut self, log_start: Offset, out: &mut Effects) {
         self.log_start = self.log_start.max(log_start);
         if self.high_watermark < self.log_start {
             self.high_watermark = self.log_start;
@@ -461,7 +461,13 @@ impl PartitionMachine {
         }
     }
 
-    fn leader_answered(&mut self, epoch: LeaderEpoch, high_watermark: i64, log_end: i64, out: &mut Effects) {
+    fn leader_answered(
+        &mut self,
+        epoch: LeaderEpoch,
+        high_watermark: Offset,
+        log_end: Offset,
+        out: &mut Effects,
+    ) {
         if !matches!(self.role, Role::Follower { leader_epoch, .. } if leader_epoch == epoch) {
             return;
         }
@@ -504,7 +510,7 @@ impl PartitionMachine {
     }
 
     /// The next offset of which everything before counts as held by this replica.
-    fn ackable_end(&self) -> i64 {
+    fn ackable_end(&self) -> Offset {
         if self.options.synced_only { self.synced_end } else { self.log_end }
     }
 
@@ -516,7 +522,7 @@ impl PartitionMachine {
     }
 
     /// Where an append with this last offset, made under this leader epoch, stands.
-    pub fn ack_state(&self, now: Now, leader_epoch: LeaderEpoch, last_offset: i64) -> AckState {
+    pub fn ack_state(&self, now: Now, leader_epoch: LeaderEpoch, last_offset: Offset) -> AckState {
         match &self.role {
             Role::Leader(leader) if leader.leader_epoch == leader_epoch => {
                 if self.high_watermark <= last_offset || !now.has_lease() {
@@ -537,7 +543,7 @@ impl PartitionMachine {
     }
 
     /// The first offset that is not known to be committed.
-    pub fn high_watermark(&self) -> i64 {
+    pub fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
 
@@ -580,7 +586,7 @@ impl PartitionMachine {
 
     /// First offset of the leader's epoch; none: not the leader. Consumers may not be told an end offset while the high
     /// watermark is below it: an earlier leader may have told a higher one.
-    pub fn leader_epoch_start_offset(&self) -> Option<i64> {
+    pub fn leader_epoch_start_offset(&self) -> Option<Offset> {
         self.as_leader().map(|leader| leader.epoch_start_offset)
     }
 
@@ -627,14 +633,14 @@ impl PartitionMachine {
 
     /// The least log start of the replicas whose brokers are up. `DeleteRecords` waits for it, as in Kafka: a replica that comes back
     /// moves its start with its first fetch.
-    pub fn live_low_watermark(&self) -> i64 {
+    pub fn live_low_watermark(&self) -> Offset {
         let live = self.followers().filter(|follower| follower.in_isr || follower.is_eligible);
-        live.map(|follower| follower.log_start).fold(self.log_start, i64::min)
+        live.map(|follower| follower.log_start).fold(self.log_start, Offset::min)
     }
 
     /// The least log start of all replicas: no future leader has records before it.
-    pub fn low_watermark(&self) -> i64 {
-        self.followers().map(|follower| follower.log_start).fold(self.log_start, i64::min)
+    pub fn low_watermark(&self) -> Offset {
+        self.followers().map(|follower| follower.log_start).fold(self.log_start, Offset::min)
     }
 
     fn as_leader(&self) -> Option<&Leader> {

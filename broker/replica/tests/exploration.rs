@@ -1,7 +1,7 @@
 //! Tries every short schedule of a few events, to find what random schedules may miss.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
+use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 use ottla_replica::{
     Assignment, Effect, Effects, Input, IsrAnswer, IsrState, MachineOptions, Now, PartitionMachine, Rivals,
 };
@@ -43,7 +43,7 @@ struct World {
 fn run(schedule: &[Event]) {
     let options = MachineOptions { lag_ms_max: 100, min_insync_replicas: 2, synced_only: false };
     let mut world = World {
-        machine: PartitionMachine::new(BrokerId(1), options, 0),
+        machine: PartitionMachine::new(BrokerId(1), options, Offset(0)),
         held: [0, 1, 0, 0],
         controller_epoch: PartitionEpoch(0),
         controller_isr: vec![BrokerId(1), BrokerId(2)],
@@ -56,7 +56,10 @@ fn run(schedule: &[Event]) {
         let committed = world.machine.high_watermark();
         for &broker in &world.controller_isr {
             let held = world.held[usize::try_from(broker.0).unwrap()];
-            assert!(held >= committed, "{schedule:?}: broker {broker} could lead with {held} of {committed}");
+            assert!(
+                held >= committed.0,
+                "{schedule:?}: broker {broker} could lead with {held} of {committed}"
+            );
         }
     }
 }
@@ -81,9 +84,9 @@ impl World {
             partition_epoch: self.controller_epoch,
             replicas: vec![BrokerId(1), BrokerId(2), BrokerId(3)],
             isr: self.controller_isr.clone(),
-            log_start: 0,
-            log_end: self.held[1],
-            synced_end: 0,
+            log_start: Offset(0),
+            log_end: Offset(self.held[1]),
+            synced_end: Offset(0),
             rivals: Rivals::default(),
         }));
     }
@@ -96,7 +99,7 @@ impl World {
         match event {
             Event::Append => {
                 self.held[1] += 1;
-                self.step(Input::Appended { log_end: self.held[1] });
+                self.step(Input::Appended { log_end: Offset(self.held[1]) });
             }
             Event::Fetch(broker) => {
                 let at = usize::try_from(broker.0).unwrap();
@@ -105,8 +108,8 @@ impl World {
                 self.step(Input::FollowerFetched {
                     broker,
                     broker_epoch: BrokerEpoch(1),
-                    fetch_offset,
-                    log_start: 0,
+                    fetch_offset: Offset(fetch_offset),
+                    log_start: Offset(0),
                     eligible: true,
                 });
                 self.held[at] = self.held[1];

@@ -1,7 +1,7 @@
 //! Runs a leader with a small model of its followers and of the controller, in random schedules: I40, I44 to I47.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
+use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 use ottla_replica::{
     AckState, Assignment, Effect, Effects, Input, IsrAnswer, IsrMember, IsrState, MachineOptions, Now,
     PartitionMachine, Rivals,
@@ -76,7 +76,7 @@ impl World {
     fn new() -> Self {
         let options = MachineOptions { lag_ms_max: 1_000, min_insync_replicas: 2, synced_only: false };
         let mut world = Self {
-            machine: PartitionMachine::new(BrokerId(1), options, 3),
+            machine: PartitionMachine::new(BrokerId(1), options, Offset(3)),
             controller: Controller {
                 partition_epoch: PartitionEpoch(0),
                 isr: BROKERS.to_vec(),
@@ -109,7 +109,7 @@ impl World {
                 let held = self.log_end[usize::try_from(broker.0).unwrap()];
                 let wiped = self.is_gone(broker);
                 assert!(
-                    held >= after || wiped,
+                    held >= after.0 || wiped,
                     "I46: {broker} of the maximal ISR holds only {held} of {after}"
                 );
             }
@@ -157,9 +157,9 @@ impl World {
             partition_epoch: self.controller.partition_epoch,
             replicas: BROKERS.to_vec(),
             isr: self.controller.isr.clone(),
-            log_start: 0,
-            log_end: self.log_end[1],
-            synced_end: 0,
+            log_start: Offset(0),
+            log_end: Offset(self.log_end[1]),
+            synced_end: Offset(0),
             rivals: Rivals::default(),
         }));
     }
@@ -199,7 +199,7 @@ impl World {
         match event {
             Event::Append(count) => {
                 self.log_end[1] += count;
-                self.step(Input::Appended { log_end: self.log_end[1] });
+                self.step(Input::Appended { log_end: Offset(self.log_end[1]) });
             }
             Event::Fetch { broker, gains } => {
                 let at = usize::try_from(broker.0).unwrap();
@@ -207,8 +207,8 @@ impl World {
                 self.step(Input::FollowerFetched {
                     broker,
                     broker_epoch: self.controller.epochs[at],
-                    fetch_offset: self.log_end[at],
-                    log_start: 0,
+                    fetch_offset: Offset(self.log_end[at]),
+                    log_start: Offset(0),
                     eligible: !self.controller.fenced[at],
                 });
             }
@@ -257,13 +257,13 @@ impl World {
         for &broker in &self.controller.isr {
             let at = usize::try_from(broker.0).unwrap();
             assert!(
-                self.log_end[at] >= committed,
+                self.log_end[at] >= committed.0,
                 "broker {broker} may lead with {} of {committed}",
                 self.log_end[at]
             );
         }
         if !self.has_lease {
-            assert_eq!(self.machine.ack_state(self.clock(), LeaderEpoch(7), 0), AckState::Pending);
+            assert_eq!(self.machine.ack_state(self.clock(), LeaderEpoch(7), Offset(0)), AckState::Pending);
         }
     }
 }
@@ -299,6 +299,6 @@ proptest! {
             world.apply(Event::Image);
         }
         prop_assert_eq!(world.machine.isr().len(), 3);
-        prop_assert_eq!(world.machine.high_watermark(), world.log_end[1]);
+        prop_assert_eq!(world.machine.high_watermark(), Offset(world.log_end[1]));
     }
 }

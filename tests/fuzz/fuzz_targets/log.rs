@@ -4,11 +4,11 @@
 //! The first byte says how the directory is opened, the next three how the bytes behind are shared among the files.
 #![no_main]
 
-use ottla_ids::LeaderEpoch;
 use bytes::BytesMut;
 use libfuzzer_sys::fuzz_target;
+use ottla_ids::{LeaderEpoch, Offset};
 use ottla_log::{Log, LogConfig, OpenOptions, TimeQuery};
-use ottla_wire::records::{BatchBuilder, BatchOptions, Batches, BatchSlices, checksum};
+use ottla_wire::records::{BatchBuilder, BatchOptions, BatchSlices, Batches, checksum};
 use uuid::Uuid;
 
 /// What a batch's checksum covers begins here; it lies before.
@@ -46,7 +46,7 @@ fn check(log: &Log, is_checked: bool) {
         for batch in Batches::new(bytes) {
             // After a clean stop nothing was checked: a reader may meet damage, and says so.
             let Ok(batch) = batch else { return };
-            assert!(!is_checked || batch.header.last_offset() < end);
+            assert!(!is_checked || Offset(batch.header.last_offset()) < end);
         }
         if slice.next_offset_max <= next {
             return;
@@ -90,7 +90,7 @@ fuzz_target!(|data: &[u8]| {
     }
     let options = OpenOptions {
         clean_shutdown: how & 16 != 0,
-        recovery_point: i64::from(how & 32) / 16,
+        recovery_point: Offset(i64::from(how & 32) / 16),
         keeps_damage: how & 32 != 0,
         ..OpenOptions::default()
     };
@@ -99,7 +99,7 @@ fuzz_target!(|data: &[u8]| {
     let end = log.end_offset();
     drop(log.segments().find_time(TimeQuery::AtOrAfter(1)));
     drop(log.segments().find_time(TimeQuery::Newest));
-    drop(log.segments().aborted_transactions(0, end));
+    drop(log.segments().aborted_transactions(Offset::ZERO, end));
     let _ = log.last_stable_offset(end);
     if let Ok(info) = log.append_as_leader(&mut batch(9), LeaderEpoch(9), 9) {
         assert_eq!(info.first_offset, end);

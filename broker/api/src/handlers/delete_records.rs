@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use indexmap::IndexMap;
+use ottla_ids::Offset;
 use ottla_link::control_runtime::aside;
 use ottla_metadata::internal_topics::is_internal;
 use ottla_partitions::{Partition, Waiter};
@@ -24,7 +25,7 @@ struct Open {
     topic: usize,
     partition: usize,
     replica: Arc<Partition>,
-    target: i64,
+    target: Offset,
 }
 
 pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: DeleteRecordsRequest) -> Answer {
@@ -48,7 +49,7 @@ pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: DeleteRe
                 .get_mut(open.topic)
                 .and_then(|topic| topic.partitions.get_mut(open.partition));
             if let Some(answer) = answer {
-                answer.low_watermark = outcome.unwrap_or(-1);
+                answer.low_watermark = outcome.unwrap_or(Offset::UNKNOWN).0;
                 answer.error_code = outcome.err().unwrap_or(ErrorCode::None).code();
             }
         }
@@ -84,7 +85,8 @@ async fn delete(
             Ok(replica) => {
                 // To move the start of a log replaces a file, and a request can name thousands of logs.
                 let _turn = context.small_batches.take(asker).await;
-                aside(|| replica.as_leader().delete_records(offset, waiter)).map(|offsets| (replica, offsets))
+                aside(|| replica.as_leader().delete_records(Offset(offset), waiter))
+                    .map(|offsets| (replica, offsets))
             }
             Err(code) => Err(code),
         };
@@ -99,10 +101,14 @@ async fn delete(
             }
             Err(error) => {
                 waiter.complete_one();
-                (-1, error)
+                (Offset::UNKNOWN, error)
             }
         };
-        partitions.push(Outcome { partition_index, low_watermark, error_code: error.code() });
+        partitions.push(Outcome {
+            partition_index,
+            low_watermark: low_watermark.0,
+            error_code: error.code(),
+        });
     }
     Topic { name, partitions }
 }

@@ -59,7 +59,7 @@ fn describe(known: &Known, partition_index: i32) -> Partition {
                     last_sequence: producer.last_sequence,
                     last_timestamp: producer.last_timestamp_ms,
                     coordinator_epoch: producer.coordinator_epoch,
-                    current_txn_start_offset: producer.transaction_start_offset,
+                    current_txn_start_offset: producer.transaction_start_offset.0,
                 })
                 .collect(),
             ..Default::default()

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use ottla_ids::Offset;
 use ottla_metadata::image::{BrokerEpoch, BrokerId, LeaderEpoch};
 use ottla_partitions::{
     FetchAnswer, FetchRequest as Fetch, FetchResult, FetchingReplica, Isolation, PartitionTraffic, Permits,
@@ -188,12 +189,12 @@ fn partitions(uses_topic_ids: bool, topic: Topic) -> impl Iterator<Item = (Parti
         (
             PartitionKey { topic: key.clone(), index: partition.partition },
             PartitionRequest {
-                fetch_offset: partition.fetch_offset,
+                fetch_offset: Offset(partition.fetch_offset),
                 bytes_max: partition.partition_max_bytes,
                 current_leader_epoch: LeaderEpoch(partition.current_leader_epoch),
                 last_fetched_epoch: LeaderEpoch(partition.last_fetched_epoch),
-                log_start_offset: partition.log_start_offset,
-                high_watermark: partition.high_watermark,
+                log_start_offset: Offset(partition.log_start_offset),
+                high_watermark: Offset(partition.high_watermark),
             },
         )
     })
@@ -282,20 +283,23 @@ fn partition_data(
     PartitionData {
         partition_index: index,
         error_code: result.error.code(),
-        high_watermark: result.high_watermark,
-        last_stable_offset: result.last_stable_offset,
-        log_start_offset: result.log_start_offset,
+        high_watermark: result.high_watermark.0,
+        last_stable_offset: result.last_stable_offset.0,
+        log_start_offset: result.log_start_offset.0,
         aborted_transactions: result.aborted.map(|aborted| {
             aborted
                 .into_iter()
-                .map(|(producer_id, first_offset)| AbortedTransaction { producer_id, first_offset })
+                .map(|(producer_id, first_offset)| AbortedTransaction {
+                    producer_id,
+                    first_offset: first_offset.0,
+                })
                 .collect()
         }),
         preferred_read_replica: result.preferred_read_replica.0,
         records: Some(records),
         diverging_epoch: result
             .diverging
-            .map(|(epoch, end_offset)| DivergingEpoch { epoch: epoch.0, end_offset })
+            .map(|(epoch, end_offset)| DivergingEpoch { epoch: epoch.0, end_offset: end_offset.0 })
             .unwrap_or_default(),
         current_leader: result
             .current_leader

@@ -220,7 +220,7 @@ fn list(asking: &Asking, repeated: Option<&HashSet<i32>>, topic: &Asked, between
                 Ok(found) => Partition {
                     partition_index: asked.partition_index,
                     timestamp: found.timestamp,
-                    offset: found.offset,
+                    offset: found.offset.0,
                     leader_epoch: found.leader_epoch.0,
                     ..Default::default()
                 },

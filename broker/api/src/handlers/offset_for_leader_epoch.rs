@@ -46,7 +46,7 @@ pub(super) fn handle(
                         Ok(found) => Partition {
                             partition: asked.partition,
                             leader_epoch: found.map_or(-1, |found| found.epoch.0),
-                            end_offset: found.map_or(-1, |found| found.end_offset),
+                            end_offset: found.map_or(-1, |found| found.end_offset.0),
                             ..Default::default()
                         },
                         Err(error) => Partition {

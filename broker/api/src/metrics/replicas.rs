@@ -109,7 +109,7 @@ fn sums(encoder: &mut DescriptorEncoder<'_>, seen: &[Seen]) -> Result<(), Error>
         whole(seen.iter().map(|one| one.view.producers).sum::<usize>()),
     )?;
     let behind = |view: &PartitionView| {
-        let known = view.followers.iter().filter(|follower| follower.log_end >= 0);
+        let known = view.followers.iter().filter(|follower| follower.log_end.is_known());
         known.map(|follower| view.log_end_offset - follower.log_end).max().unwrap_or(0)
     };
     gauge(
@@ -252,17 +252,17 @@ fn by_partition(encoder: &mut DescriptorEncoder<'_>, seen: &[Seen]) -> Result<()
         let values = seen.iter().map(|one| (one.label.clone(), value(&one.view)));
         gauges(encoder, name, help, values)
     };
-    one("partition_log_start_offset", "First offset in a replica's log", |view| view.log_start_offset)?;
+    one("partition_log_start_offset", "First offset in a replica's log", |view| view.log_start_offset.0)?;
     one("partition_log_end_offset", "Offset of the next record in a replica's log", |view| {
-        view.log_end_offset
+        view.log_end_offset.0
     })?;
     one("partition_high_watermark", "High watermark: first offset that may not be committed yet", |view| {
-        view.high_watermark
+        view.high_watermark.0
     })?;
     one(
         "partition_last_stable_offset",
         "Last stable offset: consumers with read_committed see only records before it",
-        |view| view.last_stable_offset,
+        |view| view.last_stable_offset.0,
     )?;
     one("partition_size_bytes", "Size of a replica's log in bytes", |view| whole(view.size_bytes))?;
     let led = || seen.iter().filter(|one| one.view.is_leader);

@@ -87,7 +87,7 @@ impl Coordinator for GroupCoordinator {
     }
 
     fn apply_marker(&mut self, marker: &WrittenMarker, effects: &mut Effects) {
-        self.marker_committed(marker.appended.base_offset, marker.producer_id, marker.commit, effects);
+        self.marker_committed(marker.appended.base_offset.0, marker.producer_id, marker.commit, effects);
     }
 
     fn committed(&mut self, now: Now, ticket: Ticket, effects: &mut Effects) {

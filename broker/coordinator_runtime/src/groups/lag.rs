@@ -154,7 +154,7 @@ async fn ends(
             continue;
         }
         if let Some(led) = replicas.by_name(topic, *partition).filter(|replica| replica.is_leader()) {
-            ends.insert(key, led.high_watermark());
+            ends.insert(key, led.high_watermark().0);
             continue;
         }
         let known = image.topic_by_name(topic).zip(usize::try_from(*partition).ok());

@@ -5,6 +5,7 @@ use std::time::Duration;
 use ottla_coordinator::group::{
     CoordinatorRecord, DeleteGroup, OffsetCommit, OffsetToCommit, TopicResult, Transaction,
 };
+use ottla_ids::Offset;
 use ottla_link::{Clock, Grant};
 use ottla_metadata::image::{LeaderEpoch, LogIndex};
 use ottla_partitions::{EndMarker, TransactionCheck};
@@ -208,7 +209,7 @@ async fn what_was_loaded_is_not_told_before_it_is_committed() {
     assert_eq!(node.commit(7).await, ErrorCode::CoordinatorNotAvailable);
     let node = node.lead_again(&image(1, 1, 1, (6, 1), &[1, 2]), 6);
     let log = node.replicas.by_name(TOPIC, 0).unwrap().view();
-    assert_eq!((log.log_end_offset, log.high_watermark), (1, 0));
+    assert_eq!((log.log_end_offset, log.high_watermark), (Offset(1), Offset(0)));
     for _ in 0..40 {
         tokio::time::sleep(Duration::from_millis(5)).await;
         let told = node.shard.query(|machine| Ok(committed(machine)));
@@ -285,7 +286,7 @@ async fn a_log_with_a_record_that_cannot_be_understood_is_not_loaded() {
     node.replicas.apply_image(&image(1, 1, 1, (5, 1), &[1]), None);
     assert_eq!(node.commit(7).await, ErrorCode::None);
     let partition = node.replicas.by_name(TOPIC, 0).unwrap();
-    let log = partition.reader().read_own(0, 1 << 20, true).unwrap().unwrap().to_bytes().unwrap();
+    let log = partition.reader().read_own(Offset::ZERO, 1 << 20, true).unwrap().unwrap().to_bytes().unwrap();
     let first = ottla_wire::records::Batches::new(log).next().unwrap().unwrap();
     let key = first.records().unwrap().next().unwrap().unwrap().key.unwrap();
     let newer = CoordinatorRecord { key, value: Some(bytes::Bytes::from_static(&[0x7f, 0xff, 1])) };

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_coordinator::group::CoordinatorRecord;
+use ottla_ids::Offset;
 use ottla_link::Clock;
 use ottla_link::control_runtime::aside;
 use ottla_metadata::image::LeaderEpoch;
@@ -58,7 +59,7 @@ impl SchemaService {
             let _turn = self.computations.acquire().await;
             let copy = self.copy.read().await;
             let has_all =
-                copy.next.topic_id == partition.topic_id() && copy.next.offset >= view.log_end_offset;
+                copy.next.topic_id == partition.topic_id() && copy.next.offset >= view.log_end_offset.0;
             let registry = copy.registry().filter(|_| has_all).ok_or_else(no_leader)?;
             aside(|| decide(registry))?
         };
@@ -95,20 +96,21 @@ fn read(partition: &Partition, request: &ReadSchemas) -> Result<SchemaRecords, E
     let high_watermark = partition
         .reader()
         .list_offset(OffsetQuery::Latest, Some(Isolation::ReadUncommitted), LeaderEpoch::UNKNOWN)?
-        .offset;
+        .offset
+        .0;
     // After an unclean election, the log can lack records that a copy has.
     let is_shared = request.last_epoch < 0
         || partition
             .reader()
             .end_offset_for_leader_epoch(LeaderEpoch(request.last_epoch), LeaderEpoch::UNKNOWN)?
             .is_some_and(|end| {
-                end.epoch == LeaderEpoch(request.last_epoch) && end.end_offset >= request.offset
+                end.epoch == LeaderEpoch(request.last_epoch) && end.end_offset >= Offset(request.offset)
             });
     if !is_shared || request.offset > high_watermark {
         return Err(ErrorCode::OffsetOutOfRange);
     }
     let mut answer = SchemaRecords { high_watermark, ..SchemaRecords::default() };
-    if let Some(slice) = partition.reader().read_own(request.offset, READ_BYTES, false)? {
+    if let Some(slice) = partition.reader().read_own(Offset(request.offset), READ_BYTES, false)? {
         answer.records = aside(|| slice.to_bytes()).map_err(|_| ErrorCode::KafkaStorageError)?;
     }
     Ok(answer)

@@ -1,6 +1,7 @@
 //! Reads batches from a partition's log, and finds out which of them have records for a share group.
 
 use ottla_coordinator::share_partition::FetchedBatch;
+use ottla_ids::Offset;
 use ottla_metadata::image::{BrokerId, LeaderEpoch};
 use ottla_partitions::FetchPartition;
 use ottla_partitions::{FetchResult, Isolation, Partition, ReadSlice};
@@ -11,11 +12,11 @@ pub(super) const READ_BYTES_MAX: usize = 1024 * 1024;
 
 pub(super) fn read(replica: &Partition, offset: i64, isolation: Isolation, bytes_max: usize) -> FetchResult {
     replica.reader().fetch(&FetchPartition {
-        offset,
+        offset: Offset(offset),
         bytes_max: bytes_max.min(READ_BYTES_MAX),
         current_leader_epoch: LeaderEpoch::UNKNOWN,
         last_fetched_epoch: LeaderEpoch::UNKNOWN,
-        log_start_offset: -1,
+        log_start_offset: Offset::UNKNOWN,
         isolation,
         replica: None,
         is_eligible: false,
@@ -51,7 +52,7 @@ pub(super) fn fetched(batches: &[Head], result: &FetchResult) -> Vec<FetchedBatc
     let mut fetched = Vec::with_capacity(batches.len());
     for batch in batches {
         let header = &batch.header;
-        while aborted.last().is_some_and(|(_, first_offset)| *first_offset <= header.last_offset()) {
+        while aborted.last().is_some_and(|(_, first_offset)| first_offset.0 <= header.last_offset()) {
             open.extend(aborted.pop().map(|(producer_id, _)| producer_id));
         }
         if batch.is_abort {

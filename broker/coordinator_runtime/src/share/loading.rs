@@ -62,8 +62,8 @@ impl Loader {
             ErrorCode::UnknownServerError
         })?;
         let view = live.replica.view();
-        machine.log_ends_at(view.log_end_offset.max(0));
-        machine.log_starts_at(view.log_start_offset);
+        machine.log_ends_at(view.log_end_offset.0.max(0));
+        machine.log_starts_at(view.log_start_offset.0);
         Ok((machine, state.state_epoch))
     }
 
@@ -96,11 +96,11 @@ impl Loader {
             replica
                 .reader()
                 .list_offset(OffsetQuery::Latest, isolation, LeaderEpoch::UNKNOWN)
-                .map(|found| found.offset)
+                .map(|found| found.offset.0)
         };
         let since_ms = match settings.reset {
             OffsetReset::Latest => return latest(),
-            OffsetReset::Earliest => return Ok(replica.view().log_start_offset.max(0)),
+            OffsetReset::Earliest => return Ok(replica.view().log_start_offset.0.max(0)),
             OffsetReset::By(duration_ms) => Clock::wall_ms().saturating_sub(duration_ms).max(0),
         };
         let mut search = OffsetSearch::new(OffsetQuery::AtOrAfter(since_ms), isolation, LeaderEpoch::UNKNOWN);
@@ -110,7 +110,7 @@ impl Loader {
             let replica = Arc::clone(replica);
             let step = tokio::task::spawn_blocking(move || replica.reader().search_step(search)).await;
             match step.unwrap_or(Err(ErrorCode::UnknownServerError))? {
-                ControlFlow::Break(found) if found.offset >= 0 => return Ok(found.offset),
+                ControlFlow::Break(found) if found.offset.is_known() => return Ok(found.offset.0),
                 ControlFlow::Break(_) => return latest(),
                 ControlFlow::Continue(rest) => search = rest,
             }

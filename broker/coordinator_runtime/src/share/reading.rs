@@ -336,7 +336,7 @@ impl<'a> Fetching<'a> {
         let mut result = read(&live.replica, offset, isolation, bytes_max);
         if result.error == ErrorCode::OffsetOutOfRange {
             let view = live.replica.view();
-            machine.log_starts_at(view.log_start_offset);
+            machine.log_starts_at(view.log_start_offset.0);
             offset = machine.next_fetch_offset();
             result = read(&live.replica, offset, isolation, bytes_max);
         }
@@ -347,7 +347,7 @@ impl<'a> Fetching<'a> {
                 ..SharePartitionAnswer::refused(partition, result.error)
             });
         }
-        machine.log_starts_at(result.log_start_offset);
+        machine.log_starts_at(result.log_start_offset.0);
         let slice = result.slice.as_ref()?;
         let batches = match heads(slice) {
             Ok(batches) => batches,

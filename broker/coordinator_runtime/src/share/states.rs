@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use ottla_coordinator::group::{Append, CoordinatorRecord, Now, RequestToken, Ticket};
 use ottla_coordinator::share_state::{Command, ReadState, ShareKey, ShareStates};
+use ottla_ids::Offset;
 use ottla_link::log_limit::LogLimit;
 use ottla_metadata::image::{LeaderEpoch, MetadataImage};
 use ottla_partitions::{Partition, ReplicaManager, Waiter};
@@ -244,7 +245,7 @@ impl Beside<StateCoordinator> for OwnLog {
     fn carry_out(&mut self, _: &Arc<Shard<StateCoordinator>>, effects: &mut Effects) {
         let Some(before) = effects.redundant_before.take() else { return };
         let view = self.partition.view();
-        let before = before.min(view.high_watermark);
+        let before = Offset(before).min(view.high_watermark);
         if before > view.log_start_offset
             && let Err(error) = self.partition.as_leader().delete_records(before, &Waiter::new(1))
         {

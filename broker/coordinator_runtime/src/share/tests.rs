@@ -5,6 +5,7 @@ use std::time::Duration;
 use ottla_coordinator::share_partition::session::{SessionFetch, SessionKey};
 use ottla_coordinator::share_partition::{AcquireMode, Wanted};
 use ottla_coordinator::share_state::StateBatch;
+use ottla_ids::Offset;
 use ottla_link::Grant;
 use ottla_metadata::image::LeaderEpoch;
 use ottla_partitions::Partition;
@@ -139,10 +140,13 @@ async fn what_a_snapshot_replaces_goes_only_when_the_snapshot_is_committed() {
     assert_eq!(node.submit(&initialize(9)).await, Err(ErrorCode::CoordinatorNotAvailable));
     tokio::time::sleep(Duration::from_millis(200)).await;
     let view = node.partition().view();
-    assert_eq!((view.log_start_offset, view.high_watermark, view.log_end_offset), (0, 2, 3));
+    assert_eq!(
+        (view.log_start_offset, view.high_watermark, view.log_end_offset),
+        (Offset(0), Offset(2), Offset(3))
+    );
     node.replicas.apply_image(&image(1, 1, 1, (5, 3), &[1]), None);
     let shortened = async {
-        while node.partition().view().log_start_offset != 2 {
+        while node.partition().view().log_start_offset != Offset(2) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };

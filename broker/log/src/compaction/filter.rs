@@ -1,6 +1,7 @@
 //! Decides which records of a batch stay.
 
 use bytes::Bytes;
+use ottla_ids::Offset;
 use ottla_wire::compression::CompressionError;
 use ottla_wire::records::{
     Batch, BatchBuilder, BatchHeader, BuildError, ControlRecord, EndTransaction, Record, RecordError,
@@ -24,7 +25,7 @@ const HEADERS_MAX: usize = 100_000;
 pub(super) struct Filter<'a> {
     pub(super) map: &'a OffsetMap,
     /// Offsets before this are in the map.
-    pub(super) mapped_end: i64,
+    pub(super) mapped_end: Offset,
     pub(super) producers: &'a HashMap<i64, LastOfProducer>,
     pub(super) now_ms: i64,
     /// Delete horizons up to this time have passed.
@@ -55,7 +56,7 @@ impl Filter<'_> {
         is_last: bool,
         transactions: &mut Transactions,
     ) -> Result<(Left, Option<Aborted>), String> {
-        if header.base_offset >= self.mapped_end {
+        if Offset(header.base_offset) >= self.mapped_end {
             // The rest of the last segment. It may be above the high watermark, so an abort there may still disappear.
             let aborted = if header.is_control() {
                 transactions.end(header, marker_of(bytes)).1
@@ -85,7 +86,7 @@ impl Filter<'_> {
     fn is_last_of_producer(&self, header: &BatchHeader) -> bool {
         let last = self.producers.get(&header.producer_id).filter(|_| header.has_producer_id());
         last.is_some_and(|last| match last.data_offset {
-            Some(offset) => header.last_offset() == offset,
+            Some(offset) => Offset(header.last_offset()) == offset,
             None => header.is_control() && header.producer_epoch == last.epoch,
         })
     }
@@ -138,7 +139,7 @@ impl Filter<'_> {
                 }
                 Err(error) => return Err(error.to_string()),
             };
-            let is_mapped = record.offset < self.mapped_end;
+            let is_mapped = Offset(record.offset) < self.mapped_end;
             // Without a key nothing ever replaces it, and nobody can ask for it: as Kafka has it, it goes.
             let is_needed = record.key.as_ref().is_some_and(|key| {
                 let is_replaced = self.map.get(key).is_some_and(|latest| latest > record.offset);
@@ -238,7 +239,7 @@ mod tests {
         for (count, is_rebuilt) in [(HEADERS_MAX - 1, true), (HEADERS_MAX, false), (HEADERS_MAX + 1, false)] {
             let filter = Filter {
                 map: &map,
-                mapped_end: 100,
+                mapped_end: Offset(100),
                 producers: &producers,
                 now_ms: 1_000,
                 expired_ms: 1_000,
@@ -272,7 +273,7 @@ mod tests {
         for (plain_bytes_max, stays) in [(100, true), (10_000, false)] {
             let filter = Filter {
                 map: &map,
-                mapped_end: 100,
+                mapped_end: Offset(100),
                 producers: &producers,
                 now_ms: 1_000,
                 expired_ms: 1_000,

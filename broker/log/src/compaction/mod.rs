@@ -42,6 +42,8 @@ pub use plan::{Cleanable, CompactionPlan};
 pub use rewrite::{CleanedGroup, CompactionReport, compact};
 pub(crate) use swap::finish_swaps;
 
+use ottla_ids::Offset;
+
 use crate::config::LogConfig;
 use crate::error::LogError;
 use crate::health::Health;
@@ -56,10 +58,10 @@ pub struct Compaction<'a> {
     pub(crate) config: &'a Arc<LogConfig>,
     pub(crate) producers: &'a ProducerState,
     /// Offsets of the snapshots of producers.
-    pub(crate) snapshots: &'a [i64],
+    pub(crate) snapshots: &'a [Offset],
     pub(crate) health: &'a Arc<Health>,
     /// The last stable offset.
-    pub(crate) stable_offset: i64,
+    pub(crate) stable_offset: Offset,
     pub(crate) generation: u64,
 }
 

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
+use ottla_ids::Offset;
 use parking_lot::{RwLock, RwLockReadGuard};
 
 use super::rewrite::CompactionReport;
@@ -23,9 +24,9 @@ const WAIT_FOR_REPLICA_MS: i64 = 7 * 24 * 3_600_000;
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct Cleanable {
     /// First offset that no pass has seen.
-    pub first_dirty: i64,
+    pub first_dirty: Offset,
     /// What may be compacted ends before this offset.
-    pub end: i64,
+    pub end: Offset,
     /// Bytes from the log's start to the first dirty offset, in whole segments.
     pub clean_bytes: u64,
     /// Bytes that a pass would look at first.
@@ -43,11 +44,11 @@ impl Cleanable {
     pub(crate) fn of(
         segments: &Segments,
         config: &LogConfig,
-        first_dirty: i64,
-        stable_offset: i64,
+        first_dirty: Offset,
+        stable_offset: Offset,
         now_ms: i64,
     ) -> Result<Self, LogError> {
-        let active_base = segments.active().map_or(0, Segment::base_offset);
+        let active_base = segments.active().map_or(Offset::ZERO, Segment::base_offset);
         let start = segments.log_start_offset();
         // One that lies outside is not of this log.
         let first_dirty = if (start..=active_base).contains(&first_dirty) { first_dirty } else { start };
@@ -60,7 +61,7 @@ impl Cleanable {
             .min(active_base)
             .min(inactive[dirty_at..].iter().find(too_young).map_or(active_base, Segment::base_offset))
             .max(first_dirty);
-        let in_range = |from: i64, to: i64| {
+        let in_range = |from: Offset, to: Offset| {
             let segments =
                 inactive.iter().filter(move |one| one.base_offset() >= from && one.base_offset() < to);
             segments.map(Segment::size).sum::<u64>()
@@ -96,16 +97,16 @@ fn lag_has_passed(config: &LogConfig, dirty: &[Segment], now_ms: i64) -> Result<
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LastOfProducer {
     /// Offset of its last record; none: only markers.
-    pub(super) data_offset: Option<i64>,
+    pub(super) data_offset: Option<Offset>,
     pub(super) epoch: i16,
 }
 
 /// A segment as it was when the pass was planned.
 #[derive(Debug, Clone)]
 pub(super) struct Source {
-    pub(super) base_offset: i64,
+    pub(super) base_offset: Offset,
     /// Where the next segment begins.
-    pub(super) end_offset: i64,
+    pub(super) end_offset: Offset,
     pub(super) path: PathBuf,
     pub(super) size: u64,
 }
@@ -119,9 +120,9 @@ pub struct CompactionPlan {
     pub(super) transaction_indexes: Vec<SegmentFile>,
     pub(super) producers: HashMap<i64, LastOfProducer>,
     /// Offsets of the snapshots of producers.
-    pub(super) snapshots: Vec<i64>,
-    pub(super) first_dirty: i64,
-    pub(super) end: i64,
+    pub(super) snapshots: Vec<Offset>,
+    pub(super) first_dirty: Offset,
+    pub(super) end: Offset,
     pub(super) now_ms: i64,
     /// Tombstones and markers with a delete horizon up to this time can go.
     pub(super) expired_ms: i64,
@@ -158,28 +159,28 @@ impl Pass {
 #[derive(Debug)]
 pub(crate) struct CompactionState {
     /// Since the log was opened, compaction has not processed records from this offset on.
-    first_dirty_max: i64,
+    first_dirty_max: Offset,
     /// The pass that is under way, if there is one.
     pass: Weak<Pass>,
 }
 
 impl CompactionState {
-    pub(crate) fn new(first_dirty_max: i64) -> Self {
+    pub(crate) fn new(first_dirty_max: Offset) -> Self {
         Self { first_dirty_max, pass: Weak::new() }
     }
 
     /// See [`crate::Log::first_dirty`].
-    pub(crate) fn first_dirty(&self, checkpoint: i64) -> i64 {
+    pub(crate) fn first_dirty(&self, checkpoint: Offset) -> Offset {
         checkpoint.min(self.first_dirty_max)
     }
 
     /// The next pass must not take the records that are appended after a cut for old ones.
-    pub(crate) fn note_cut(&mut self, offset: i64) {
+    pub(crate) fn note_cut(&mut self, offset: Offset) {
         self.first_dirty_max = self.first_dirty_max.min(offset);
     }
 
     /// The log has taken the place of another one. What compaction has done there says nothing of this one.
-    pub(crate) fn start_over(&mut self, log_start_offset: i64) {
+    pub(crate) fn start_over(&mut self, log_start_offset: Offset) {
         self.first_dirty_max = log_start_offset;
     }
 
@@ -206,7 +207,7 @@ impl Compaction<'_> {
     /// A pass over what [`crate::Log::cleanable`] says; none if there is nothing, or another pass is under way.
     pub fn plan(
         &mut self,
-        first_dirty: Option<i64>,
+        first_dirty: Option<Offset>,
         now_ms: i64,
     ) -> Result<Option<CompactionPlan>, LogError> {
         let first_dirty = self.state.first_dirty(first_dirty.unwrap_or(self.segments.log_start_offset()));
@@ -254,11 +255,11 @@ impl Compaction<'_> {
 
     /// A pass came to its end: gives the entry for `cleaner-offset-checkpoint`. None: the log was cut meanwhile, and what the
     /// checkpoint has stays (unless it lies beyond the cut, see [`crate::Log::cleanable`]).
-    pub fn finish(&mut self, plan: CompactionPlan, report: &CompactionReport) -> Option<i64> {
+    pub fn finish(&mut self, plan: CompactionPlan, report: &CompactionReport) -> Option<Offset> {
         if plan.generation != self.generation {
             return None;
         }
-        self.state.first_dirty_max = i64::MAX;
+        self.state.first_dirty_max = Offset::MAX;
         Some(report.first_dirty)
     }
 }

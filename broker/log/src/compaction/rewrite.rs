@@ -7,6 +7,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use ottla_files::Fault;
+use ottla_ids::Offset;
 use ottla_wire::records::{Batch, BatchHeader};
 use std::sync::Arc;
 
@@ -29,7 +30,7 @@ const WRITE_BYTES: usize = 1 << 20;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct CompactionReport {
     /// The new entry for `cleaner-offset-checkpoint`: the first offset that no pass has seen.
-    pub first_dirty: i64,
+    pub first_dirty: Offset,
     /// Of the dirty part and of all rewritten segments.
     pub bytes_read: u64,
     /// Of the new segments.
@@ -104,7 +105,7 @@ fn run(
         plain_bytes_max: PLAIN_BYTES_MAX,
         has_kept_replaced: Cell::default(),
     };
-    let first = plan.sources.first().map_or(0, |source| source.base_offset);
+    let first = plan.sources.first().map_or(Offset::ZERO, |source| source.base_offset);
     let mut transactions = Transactions::new(first);
     transactions.keep_markers_for(open_in_snapshots(plan)?);
     for group in groups(plan, mapped_end) {
@@ -126,8 +127,8 @@ fn run(
 }
 
 /// The snapshots in which each producer has an open transaction.
-fn open_in_snapshots(plan: &CompactionPlan) -> Result<HashMap<i64, Vec<i64>>, CompactionError> {
-    let mut open: HashMap<i64, Vec<i64>> = HashMap::new();
+fn open_in_snapshots(plan: &CompactionPlan) -> Result<HashMap<i64, Vec<Offset>>, CompactionError> {
+    let mut open: HashMap<i64, Vec<Offset>> = HashMap::new();
     for offset in &plan.snapshots {
         let _stay = plan.pass.stay()?;
         match snapshot::read_open(&snapshot::path(&plan.directory, *offset)) {
@@ -146,7 +147,7 @@ fn fill(
     map: &mut OffsetMap,
     throttle: Throttle<'_>,
     report: &mut CompactionReport,
-) -> Result<i64, CompactionError> {
+) -> Result<Offset, CompactionError> {
     let dirty = || plan.sources.iter().filter(|source| source.end_offset > plan.first_dirty);
     let keys_max: i64 = dirty()
         .map(|source| source.end_offset.min(plan.end) - source.base_offset.max(plan.first_dirty))
@@ -164,10 +165,10 @@ fn fill(
             if !throttle(length) {
                 return Err(CompactionError::Stopped);
             }
-            if header.base_offset >= plan.end {
+            if Offset(header.base_offset) >= plan.end {
                 break;
             }
-            if header.last_offset() < plan.first_dirty {
+            if Offset(header.last_offset()) < plan.first_dirty {
                 continue;
             }
             transactions.prepare(plan, &header)?;
@@ -184,7 +185,7 @@ fn fill(
 
 /// Makes the part that is in the map durable. The new segments will be: if a crash then lost a record that has replaced an
 /// older one, both would be gone.
-fn sync_dirty(plan: &CompactionPlan, mapped_end: i64) -> Result<(), CompactionError> {
+fn sync_dirty(plan: &CompactionPlan, mapped_end: Offset) -> Result<(), CompactionError> {
     let dirty = plan.sources.iter().filter(|source| source.end_offset > plan.first_dirty);
     for source in dirty.take_while(|source| source.base_offset < mapped_end) {
         if let Err(error) = fs::sync(&open(plan, source)?, &source.path) {
@@ -199,10 +200,10 @@ fn sync_dirty(plan: &CompactionPlan, mapped_end: i64) -> Result<(), CompactionEr
 fn put_all(
     header: &BatchHeader,
     reader: &BatchReader<'_>,
-    first_dirty: i64,
+    first_dirty: Offset,
     map: &mut OffsetMap,
     transactions: &mut Transactions,
-) -> Result<Option<i64>, LogError> {
+) -> Result<Option<Offset>, LogError> {
     if header.is_control() {
         transactions.end(header, marker_of(&bytes_of(reader)?));
         return Ok(None);
@@ -215,16 +216,16 @@ fn put_all(
     let batch = Batch::parse(&bytes).map_err(|error| damaged(error.to_string()))?;
     for record in batch.heads(KEY_BYTES_MAX).map_err(|error| damaged(error.to_string()))? {
         let record = record.map_err(|error| damaged(error.to_string()))?;
-        let Some(key) = record.key.filter(|_| record.offset >= first_dirty) else { continue };
+        let Some(key) = record.key.filter(|_| Offset(record.offset) >= first_dirty) else { continue };
         if !map.put(&key, record.offset) {
-            return Ok(Some(record.offset));
+            return Ok(Some(Offset(record.offset)));
         }
     }
     Ok(None)
 }
 
 /// Neighbours that fit into one segment together, if nothing of them goes.
-fn groups(plan: &CompactionPlan, mapped_end: i64) -> Vec<&[Source]> {
+fn groups(plan: &CompactionPlan, mapped_end: Offset) -> Vec<&[Source]> {
     let count = plan.sources.iter().take_while(|source| source.base_offset < mapped_end).count();
     let sources = &plan.sources[..count];
     let mut groups = Vec::new();
@@ -261,7 +262,7 @@ fn rewrite(
     throttle: Throttle<'_>,
     report: &mut CompactionReport,
 ) -> Result<Option<CleanedGroup>, CompactionError> {
-    let base_offset = group.first().map_or(0, |source| source.base_offset);
+    let base_offset = group.first().map_or(Offset::ZERO, |source| source.base_offset);
     let created = {
         let _stay = plan.pass.stay()?;
         Segment::create_cleaned(&plan.directory, base_offset)?

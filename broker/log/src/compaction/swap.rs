@@ -12,6 +12,8 @@
 
 use std::path::{Path, PathBuf};
 
+use ottla_ids::Offset;
+
 use super::rewrite::CleanedGroup;
 use super::{Compaction, CompactionError};
 use crate::batch_reader::BatchReader;
@@ -60,7 +62,7 @@ impl Compaction<'_> {
         };
         self.health.cut_short(commit(), directory, "cannot start replacing the compacted segments")?;
         // After an error from here on, there are files of both versions. Only opening the log again can repair that.
-        let others: Vec<i64> = cleaned.sources[1..].iter().map(|source| source.base_offset).collect();
+        let others: Vec<Offset> = cleaned.sources[1..].iter().map(|source| source.base_offset).collect();
         let removed = finish(directory, base, &others)
             .and_then(|removed| Ok((removed, Segment::open(directory, base)?)));
         let (removed, new) =
@@ -71,7 +73,7 @@ impl Compaction<'_> {
 }
 
 /// The steps behind `.log.swap`. All of them may be done twice.
-fn finish(directory: &Path, base: i64, others: &[i64]) -> Result<Vec<PathBuf>, LogError> {
+fn finish(directory: &Path, base: Offset, others: &[Offset]) -> Result<Vec<PathBuf>, LogError> {
     let mut removed = Vec::new();
     let mut retire = |path: PathBuf| -> Result<(), LogError> {
         if path.exists() {
@@ -102,12 +104,12 @@ fn finish(directory: &Path, base: i64, others: &[i64]) -> Result<Vec<PathBuf>, L
 
 /// Finishes the swaps that a crash has cut, before a log is opened. `swaps` are the base offsets of `.log.swap` files, `data`
 /// those of `.log` files.
-pub(crate) fn finish_swaps(directory: &Path, swaps: &[i64], data: &[i64]) -> Result<(), LogError> {
+pub(crate) fn finish_swaps(directory: &Path, swaps: &[Offset], data: &[Offset]) -> Result<(), LogError> {
     for base in swaps {
         let path = fs::with_suffix(&file_name(directory, *base, "log"), SWAP);
         match end_of(&path, *base) {
             Ok(end) => {
-                let others: Vec<i64> =
+                let others: Vec<Offset> =
                     data.iter().copied().filter(|other| other > base && *other < end).collect();
                 finish(directory, *base, &others)?;
             }
@@ -127,16 +129,16 @@ pub(crate) fn finish_swaps(directory: &Path, swaps: &[i64], data: &[i64]) -> Res
 }
 
 /// Where a whole, right segment ends.
-fn end_of(path: &Path, base: i64) -> Result<i64, LogError> {
+fn end_of(path: &Path, base: Offset) -> Result<Offset, LogError> {
     let file = fs::open_existing(path)?;
     let size = file.metadata().map_err(LogError::io("cannot read", path))?.len();
     let mut reader = BatchReader::new(&file, path, 0, size);
     let mut end = base;
     while let Some(header) = reader.advance()? {
-        if header.base_offset < end || header.next_offset() - base > i64::from(i32::MAX) + 1 {
+        if Offset(header.base_offset) < end || Offset(header.next_offset()) - base > i64::from(i32::MAX) + 1 {
             return Err(reader.corrupt("the segment contains offsets that do not belong to it".to_owned()));
         }
-        end = header.next_offset();
+        end = Offset(header.next_offset());
     }
     if size == 0 { Err(LogError::corrupt(path, 0, "the segment contains no batches")) } else { Ok(end) }
 }

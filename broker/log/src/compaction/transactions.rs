@@ -4,6 +4,7 @@ use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::io::ErrorKind;
 
+use ottla_ids::Offset;
 use ottla_wire::records::{BatchHeader, EndTransaction};
 
 use super::CompactionError;
@@ -28,20 +29,20 @@ pub(super) struct Transactions {
     /// Not begun yet, by first offset.
     ahead: VecDeque<Aborted>,
     /// Where the walk has begun.
-    from: i64,
+    from: Offset,
     /// The aborted transactions that begin before this offset have been read.
-    read_until: i64,
+    read_until: Offset,
     aborted: HashMap<i64, Open>,
     /// Producers with data in a transaction that is committed, or not known to be aborted.
     committed: HashSet<i64>,
     /// Offsets of the snapshots in which a producer has an open transaction.
-    open_in_snapshots: HashMap<i64, Vec<i64>>,
+    open_in_snapshots: HashMap<i64, Vec<Offset>>,
 }
 
 impl Transactions {
     /// A walk that begins at an offset.
-    pub(super) fn new(from: i64) -> Self {
-        Self { from, read_until: i64::MIN, ..Self::default() }
+    pub(super) fn new(from: Offset) -> Self {
+        Self { from, read_until: Offset(i64::MIN), ..Self::default() }
     }
 
     /// To be called before each batch: reads more of the transaction indexes if the batch needs that.
@@ -50,8 +51,8 @@ impl Transactions {
         plan: &CompactionPlan,
         header: &BatchHeader,
     ) -> Result<(), CompactionError> {
-        while self.read_until <= header.last_offset() && self.read_until < i64::MAX {
-            self.begin_up_to(header.last_offset());
+        while self.read_until <= Offset(header.last_offset()) && self.read_until < Offset::MAX {
+            self.begin_up_to(Offset(header.last_offset()));
             self.read_ahead(plan, AHEAD_MAX).map_err(|error| match error {
                 // The index has become shorter, so the log was truncated.
                 CompactionError::Log(LogError::Io { source, .. })
@@ -68,7 +69,7 @@ impl Transactions {
     /// Reads the aborted transactions that begin next. The indexes list them in the order in which they end.
     fn read_ahead(&mut self, plan: &CompactionPlan, count: usize) -> Result<(), CompactionError> {
         let order = |aborted: &Aborted| (aborted.first_offset, aborted.last_offset);
-        let (mut found, mut until) = (Vec::new(), i64::MAX);
+        let (mut found, mut until) = (Vec::new(), Offset::MAX);
         'indexes: for file in &plan.transaction_indexes {
             let _stay = plan.pass.stay()?;
             let index = TransactionIndex::new(file.clone());
@@ -93,18 +94,18 @@ impl Transactions {
     }
 
     /// Recovery may begin with any of these snapshots. Then it needs the markers that end what is open there.
-    pub(super) fn keep_markers_for(&mut self, open_in_snapshots: HashMap<i64, Vec<i64>>) {
+    pub(super) fn keep_markers_for(&mut self, open_in_snapshots: HashMap<i64, Vec<Offset>>) {
         self.open_in_snapshots = open_in_snapshots;
     }
 
     fn ends_open_in_snapshot(&mut self, marker: &BatchHeader) -> bool {
         let Some(snapshots) = self.open_in_snapshots.get_mut(&marker.producer_id) else { return false };
         let count = snapshots.len();
-        snapshots.retain(|taken_at| *taken_at > marker.last_offset());
+        snapshots.retain(|taken_at| *taken_at > Offset(marker.last_offset()));
         snapshots.len() < count
     }
 
-    fn begin_up_to(&mut self, offset: i64) {
+    fn begin_up_to(&mut self, offset: Offset) {
         while self.ahead.front().is_some_and(|aborted| aborted.first_offset <= offset) {
             let Some(aborted) = self.ahead.pop_front() else { return };
             let open = Open { aborted, has_data: false };
@@ -121,13 +122,13 @@ impl Transactions {
 
     /// A batch of data: whether its transaction was aborted.
     pub(super) fn is_aborted(&mut self, header: &BatchHeader) -> bool {
-        self.begin_up_to(header.last_offset());
+        self.begin_up_to(Offset(header.last_offset()));
         if !header.is_transactional() {
             return false;
         }
         let open = self.aborted.get_mut(&header.producer_id);
         // Behind its marker, should that be gone, a producer's data is not aborted any more.
-        if let Some(open) = open.filter(|open| header.last_offset() <= open.aborted.last_offset) {
+        if let Some(open) = open.filter(|open| Offset(header.last_offset()) <= open.aborted.last_offset) {
             open.has_data = true;
             return true;
         }
@@ -143,7 +144,7 @@ impl Transactions {
         header: &BatchHeader,
         end: Option<EndTransaction>,
     ) -> (bool, Option<Aborted>) {
-        self.begin_up_to(header.last_offset());
+        self.begin_up_to(Offset(header.last_offset()));
         let is_needed = end.is_some() && self.ends_open_in_snapshot(header);
         let (has_no_data, aborted) = match end {
             None => (true, None),
@@ -175,25 +176,30 @@ mod tests {
         builder.add(5, Some(b"k"), Some(b"v"), &[]).unwrap();
         log.append_as_leader(&mut BytesMut::from(&builder.finish().unwrap()[..]), LeaderEpoch(0), 5).unwrap();
         log.roll().unwrap();
-        log.update_high_watermark(1);
+        log.update_high_watermark(Offset(1));
         // In each of three rounds, ten transactions begin, and then end in the opposite order.
         let mut begun = Vec::new();
         for start in [0, 20, 40] {
             for n in (0..10).rev() {
                 let (first_offset, last_offset) = (start + n, start + 19 - n);
                 let last_stable_offset = if n == 0 { last_offset + 1 } else { start };
-                let aborted = Aborted { producer_id: n, first_offset, last_offset, last_stable_offset };
+                let aborted = Aborted {
+                    producer_id: n,
+                    first_offset: Offset(first_offset),
+                    last_offset: Offset(last_offset),
+                    last_stable_offset: Offset(last_stable_offset),
+                };
                 log.segments.all_mut()[usize::from(last_offset > 35)].transactions.push(aborted).unwrap();
             }
             begun.extend(start..start + 10);
         }
         let plan = log.compaction().plan(None, 5).unwrap().unwrap();
-        let (mut walk, mut read) = (Transactions::new(0), Vec::new());
-        while walk.read_until < i64::MAX {
+        let (mut walk, mut read) = (Transactions::new(Offset(0)), Vec::new());
+        while walk.read_until < Offset::MAX {
             walk.read_ahead(&plan, 2).unwrap();
             assert!(walk.ahead.len() < 4);
             read.extend(walk.ahead.iter().map(|aborted| aborted.first_offset));
         }
-        assert_eq!(read, begun);
+        assert_eq!(read, begun.into_iter().map(Offset).collect::<Vec<_>>());
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use bytes::BytesMut;
-use ottla_ids::LeaderEpoch;
+use ottla_ids::{LeaderEpoch, Offset};
 use ottla_wire::records::{BatchBuilder, BatchOptions, Batches};
 use uuid::Uuid;
 
@@ -139,14 +139,14 @@ impl Run {
         if let Err(error) = self.carry_out(step) {
             // The log's start moves first, and the files go then.
             if let (Some(log), Some(known)) = (&self.log, self.knowns.last_mut()) {
-                known.start = known.start.max(log.log_start_offset());
+                known.start = known.start.max(log.log_start_offset().0);
             }
             return Err(error);
         }
         let end = self.attempt.end;
         let log = self.log()?;
-        log.update_high_watermark(end);
-        assert_eq!(log.end_offset(), end, "{step:?}");
+        log.update_high_watermark(Offset(end));
+        assert_eq!(log.end_offset(), Offset(end), "{step:?}");
         self.settle();
         Ok(())
     }
@@ -186,10 +186,10 @@ impl Run {
         known.end = gone.unwrap_or(known.end);
         known.flushed = known.flushed.min(known.end);
         let log = self.log()?;
-        log.truncate_to(target)?;
+        log.truncate_to(Offset(target))?;
         let (start, end) = (log.log_start_offset(), log.end_offset());
-        (self.attempt.start, self.attempt.end) = (start, end);
-        self.attempt.flushed = self.attempt.flushed.min(end);
+        (self.attempt.start, self.attempt.end) = (start.0, end.0);
+        self.attempt.flushed = self.attempt.flushed.min(end.0);
         Ok(())
     }
 
@@ -204,7 +204,7 @@ impl Run {
             Step::Roll => self.log()?.roll(),
             Step::Flush => {
                 let offset = self.log()?.flush()?;
-                self.flushed(offset);
+                self.flushed(offset.0);
                 Ok(())
             }
             Step::FlushAround(number) => {
@@ -219,7 +219,7 @@ impl Run {
                 }
                 ticket.sync()?;
                 let offset = self.log()?.finish_flush(ticket)?;
-                self.flushed(offset);
+                self.flushed(offset.0);
                 Ok(())
             }
             Step::Truncate(by) => self.truncate(by),
@@ -232,15 +232,15 @@ impl Run {
                     flushed: 0,
                     batches: Vec::new(),
                 };
-                self.log()?.truncate_fully_and_start_at(offset)
+                self.log()?.truncate_fully_and_start_at(Offset(offset))
             }
             Step::Delete(by) => {
                 let known = &mut self.attempt;
                 known.start = (known.start + by).min(known.end);
                 let (start, end, now_ms) = (known.start, known.end, self.now_ms);
                 let log = self.log()?;
-                log.increment_log_start_offset(start)?;
-                let paths = log.delete_old_segments(now_ms, end)?;
+                log.increment_log_start_offset(Offset(start))?;
+                let paths = log.delete_old_segments(now_ms, Offset(end))?;
                 remove_files(&paths)
             }
             Step::Compact(slots) => self.compact(slots),
@@ -253,9 +253,9 @@ impl Run {
                 self.attempt.told = self.attempt.end;
                 self.settle();
                 let options = OpenOptions {
-                    recovery_point: self.attempt.told,
+                    recovery_point: Offset(self.attempt.told),
                     clean_shutdown: true,
-                    log_start_offset: self.attempt.start,
+                    log_start_offset: Offset(self.attempt.start),
                     now_ms: self.now_ms,
                     ..OpenOptions::default()
                 };
@@ -268,7 +268,7 @@ impl Run {
     fn compact(&mut self, slots: usize) -> Result<(), LogError> {
         let (first_dirty, now_ms) = (self.first_dirty, self.now_ms);
         let log = self.log()?;
-        let Some(plan) = log.compaction().plan(first_dirty, now_ms)? else { return Ok(()) };
+        let Some(plan) = log.compaction().plan(first_dirty.map(Offset), now_ms)? else { return Ok(()) };
         let mut map = OffsetMap::with_budget(slots * crate::compaction::SLOT_BYTES);
         let result = compact(&plan, &mut map, &mut |_| true, &mut |group| {
             let removed = log.compaction().swap(group)?;
@@ -276,7 +276,7 @@ impl Run {
         });
         match result {
             Ok(report) => {
-                self.first_dirty = self.log()?.compaction().finish(plan, &report);
+                self.first_dirty = self.log()?.compaction().finish(plan, &report).map(i64::from);
                 Ok(())
             }
             Err(CompactionError::Log(error)) => Err(error),
@@ -296,7 +296,7 @@ fn content(log: &Log) -> Result<Vec<(i64, Record)>, LogError> {
             batch.verify_crc().unwrap();
             for record in batch.records().unwrap() {
                 let record = record.unwrap();
-                if record.offset >= next {
+                if record.offset >= next.0 {
                     let value = record.value.map(|value| u32::from_be_bytes(value[..].try_into().unwrap()));
                     found.push((record.offset, (record.key.unwrap()[0], value)));
                 }
@@ -341,8 +341,8 @@ pub(super) fn check(
     let first = if is_exact { known.flushed.min(next.flushed) } else { known.told };
     for (round, recovery_point) in [first, 0].into_iter().enumerate() {
         let options = OpenOptions {
-            recovery_point,
-            log_start_offset: known.start,
+            recovery_point: Offset(recovery_point),
+            log_start_offset: Offset(known.start),
             keeps_damage: is_exact || has_notes,
             ..OpenOptions::default()
         };
@@ -354,15 +354,15 @@ pub(super) fn check(
         let floor = if is_all_there { known.end.min(next.end) } else { known.flushed.min(next.flushed) };
         // The log was about to start again after its end, so anything that remains of it is no loss.
         let is_anew = next.start > known.end;
-        assert!(end >= floor || is_anew, "{context}: ends at {end}, not at {floor}");
-        assert!(start <= known.start.max(next.start), "{context}: begins at {start}");
+        assert!(end >= Offset(floor) || is_anew, "{context}: ends at {end}, not at {floor}");
+        assert!(start <= Offset(known.start.max(next.start)), "{context}: begins at {start}");
         let is_known = |version: &&Known| {
             if compacts {
-                return version.end >= end
-                    && fold(found.iter().copied()) == fold(records(version, 0, end))
+                return version.end >= end.0
+                    && fold(found.iter().copied()) == fold(records(version, 0, end.0))
                     && found.iter().all(|one| records(version, one.0, one.0 + 1).next() == Some(*one));
             }
-            version.end >= end && records(version, start, end).eq(found.iter().copied())
+            version.end >= end.0 && records(version, start.0, end.0).eq(found.iter().copied())
         };
         let version = knowns[..knowns.len().min(now + 2)].iter().rev().find(is_known);
         assert!(

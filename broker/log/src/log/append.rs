@@ -1,7 +1,7 @@
 //! Appends batches, and begins new segments.
 
 use bytes::{Bytes, BytesMut};
-use ottla_ids::LeaderEpoch;
+use ottla_ids::{LeaderEpoch, Offset};
 use ottla_wire::records::{BatchHeader, BatchSlices};
 
 use super::Log;
@@ -13,9 +13,9 @@ use crate::roll::Roll;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AppendInfo {
     /// Offset of the first record.
-    pub first_offset: i64,
+    pub first_offset: Offset,
     /// Offset of the last record.
-    pub last_offset: i64,
+    pub last_offset: Offset,
     /// The log already has the batch at these offsets; nothing was written.
     pub is_duplicate: bool,
 }
@@ -68,8 +68,8 @@ impl Log {
             return Ok(());
         }
         let Ok(first) = BatchHeader::parse(records) else { return Ok(()) };
-        if first.base_offset < self.end_offset() && self.end_offset() <= first.last_offset() {
-            self.truncate_fully_and_start_at(first.base_offset)?;
+        if Offset(first.base_offset) < self.end_offset() && self.end_offset() <= Offset(first.last_offset()) {
+            self.truncate_fully_and_start_at(Offset(first.base_offset))?;
         }
         Ok(())
     }
@@ -83,7 +83,7 @@ impl Log {
                 is_duplicate: false,
             });
         };
-        let (first_offset, last_offset) = (first.base_offset, last.last_offset());
+        let (first_offset, last_offset) = (Offset(first.base_offset), Offset(last.last_offset()));
         self.health.check(self.directory())?;
         self.rolls.count(&self.segments);
         self.segments.active_mut()?.activate()?;
@@ -105,7 +105,7 @@ impl Log {
             self.health.cut_short(undone, self.directory(), "cannot remove incomplete records")?;
             return Err(error);
         }
-        self.segments.extend_to(last.next_offset());
+        self.segments.extend_to(Offset(last.next_offset()));
         self.snapshots.note_append(bytes.len());
         Ok(AppendInfo { first_offset, last_offset, is_duplicate: false })
     }
@@ -128,7 +128,7 @@ impl Log {
         self.roll_at(self.end_offset())
     }
 
-    fn roll_at(&mut self, offset: i64) -> Result<(), LogError> {
+    fn roll_at(&mut self, offset: Offset) -> Result<(), LogError> {
         if self.segments.active().is_some_and(|active| active.size() == 0 && active.base_offset() == offset) {
             return Ok(());
         }

@@ -1,18 +1,20 @@
 //! The steps of a flush that need the log. [`crate::flush`] explains them.
 
+use ottla_ids::Offset;
+
 use super::Log;
 use crate::error::LogError;
 use crate::flush::FlushTicket;
 
 impl Log {
     /// Everything before this offset is on disk. It goes back when the log is truncated.
-    pub fn recovery_point(&self) -> i64 {
+    pub fn recovery_point(&self) -> Offset {
         self.flushes.recovery_point()
     }
 
     /// Whether it has records and was never synced: not even its directory's name may be on disk.
     pub fn is_young(&self) -> bool {
-        self.flushes.is_new() && self.end_offset() > 0
+        self.flushes.is_new() && self.end_offset() > Offset::ZERO
     }
 
     /// Whether a flush is worth its cost, although no setting asks for it: recovery would have to read all these closed segments,
@@ -43,7 +45,7 @@ impl Log {
     }
 
     /// Takes note of a flush that has succeeded; gives the offset up to which everything is on disk.
-    pub fn finish_flush(&mut self, ticket: FlushTicket) -> Result<i64, LogError> {
+    pub fn finish_flush(&mut self, ticket: FlushTicket) -> Result<Offset, LogError> {
         self.health.check(self.directory())?;
         if !self.has_begun(&ticket) {
             return Ok(self.recovery_point());
@@ -52,7 +54,7 @@ impl Log {
     }
 
     /// Syncs what is not on disk yet; gives the offset up to which everything is.
-    pub fn flush(&mut self) -> Result<i64, LogError> {
+    pub fn flush(&mut self) -> Result<Offset, LogError> {
         let ticket = self.flushes.sync_now(&mut self.segments, &mut self.epochs, &self.health)?;
         self.finish_flush(ticket)
     }
@@ -61,7 +63,7 @@ impl Log {
 #[cfg(test)]
 mod tests {
     use bytes::BytesMut;
-    use ottla_ids::LeaderEpoch;
+    use ottla_ids::{LeaderEpoch, Offset};
     use ottla_wire::records::{BatchBuilder, BatchOptions};
     use uuid::Uuid;
 
@@ -110,7 +112,7 @@ mod tests {
             synced_by(|| log.flush().unwrap())
         };
         assert_eq!(next_flush(&mut log), [DATA]);
-        log.truncate_to(1).unwrap();
+        log.truncate_to(Offset(1)).unwrap();
         assert_eq!(next_flush(&mut log), [DATA, "t-0"]);
         assert_eq!(next_flush(&mut log), [DATA, "t-0"], "the last flush has removed the note of the cut");
         assert_eq!(next_flush(&mut log), [DATA]);

@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use ottla_ids::Offset;
+
 use super::Log;
 use crate::error::LogError;
 use crate::retention::{DeletionTicket, Retention};
@@ -14,7 +16,7 @@ impl Log {
     }
 
     /// Cuts the log back to an offset. The batch that holds the offset goes whole.
-    pub fn truncate_to(&mut self, offset: i64) -> Result<(), LogError> {
+    pub fn truncate_to(&mut self, offset: Offset) -> Result<(), LogError> {
         if offset >= self.end_offset() {
             // There may be an epoch that began at the log's end and in which nothing was written: the leader does not know it.
             return self.epochs.truncate_from_end(self.end_offset());
@@ -31,7 +33,7 @@ impl Log {
     }
 
     /// Deletes all records; the log starts again at an offset.
-    pub fn truncate_fully_and_start_at(&mut self, offset: i64) -> Result<(), LogError> {
+    pub fn truncate_fully_and_start_at(&mut self, offset: Offset) -> Result<(), LogError> {
         self.begin_cut(offset.min(self.end_offset()))?;
         let result = self.truncation().start_at(offset);
         self.health.fatal(result)?;
@@ -40,7 +42,7 @@ impl Log {
     }
 
     /// A compaction that is under way must not bring back what is cut.
-    fn begin_cut(&mut self, offset: i64) -> Result<(), LogError> {
+    fn begin_cut(&mut self, offset: Offset) -> Result<(), LogError> {
         self.health.check(self.directory())?;
         self.generation += 1;
         self.compaction.note_cut(offset);
@@ -56,7 +58,7 @@ impl Log {
     pub fn delete_old_segments(
         &mut self,
         now_ms: i64,
-        high_watermark: i64,
+        high_watermark: Offset,
     ) -> Result<Vec<PathBuf>, LogError> {
         let Some(mut ticket) = self.begin_deletion(now_ms, high_watermark)? else { return Ok(Vec::new()) };
         ticket.sync()?;
@@ -67,7 +69,7 @@ impl Log {
     pub fn begin_deletion(
         &mut self,
         now_ms: i64,
-        high_watermark: i64,
+        high_watermark: Offset,
     ) -> Result<Option<DeletionTicket>, LogError> {
         self.producers.expire(now_ms, self.config.producer_id_expiration_ms);
         if self.retention().needs_roll(now_ms, high_watermark) {
@@ -85,12 +87,12 @@ impl Log {
     }
 
     /// Moves the log's start; what is before it is not served any more.
-    pub fn increment_log_start_offset(&mut self, offset: i64) -> Result<(), LogError> {
+    pub fn increment_log_start_offset(&mut self, offset: Offset) -> Result<(), LogError> {
         self.retention().increment_log_start_offset(offset)
     }
 
     /// Forgets the leader epochs of records that are gone. The file may wait for room: it is a cache, and the next flush writes it.
-    pub fn forget_epochs_before(&mut self, offset: i64) -> Result<(), LogError> {
+    pub fn forget_epochs_before(&mut self, offset: Offset) -> Result<(), LogError> {
         self.epochs.forget_before(offset)
     }
 }

@@ -6,6 +6,7 @@
 use std::path::{Path, PathBuf};
 
 use bytes::BytesMut;
+use ottla_ids::Offset;
 use ottla_log::{CompactionPlan, Log, LogConfig, OffsetMap, OpenOptions, compact};
 use ottla_wire::compression::Codec;
 use ottla_wire::records::{
@@ -26,7 +27,8 @@ pub(crate) fn create(root: &Path, config: LogConfig) -> Log {
 
 pub(crate) fn open(root: &Path, config: LogConfig, clean_shutdown: bool) -> Log {
     let recovery_point = if clean_shutdown { i64::MAX } else { 0 };
-    let options = OpenOptions { clean_shutdown, recovery_point, ..Default::default() };
+    let options =
+        OpenOptions { clean_shutdown, recovery_point: Offset(recovery_point), ..Default::default() };
     Log::open(&path(root), config, options).unwrap().0
 }
 
@@ -84,12 +86,17 @@ pub(crate) fn commit(producer_id: i64) -> BytesMut {
 }
 
 /// One whole pass; gives the first dirty offset.
-pub(crate) fn compact_all(log: &mut Log, first_dirty: Option<i64>, now_ms: i64, map_bytes: usize) -> i64 {
+pub(crate) fn compact_all(
+    log: &mut Log,
+    first_dirty: Option<Offset>,
+    now_ms: i64,
+    map_bytes: usize,
+) -> Offset {
     let plan = log.compaction().plan(first_dirty, now_ms).unwrap().expect("nothing to compact");
     carry_out(log, plan, map_bytes)
 }
 
-pub(crate) fn carry_out(log: &mut Log, plan: CompactionPlan, map_bytes: usize) -> i64 {
+pub(crate) fn carry_out(log: &mut Log, plan: CompactionPlan, map_bytes: usize) -> Offset {
     let mut map = OffsetMap::with_budget(map_bytes);
     let report =
         compact(&plan, &mut map, &mut |_| true, &mut |group| log.compaction().swap(group).map(drop)).unwrap();
@@ -109,7 +116,7 @@ pub(crate) fn pairs(log: &Log) -> Vec<(i64, Vec<u8>, Option<Vec<u8>>)> {
             }
             for record in batch.records().unwrap() {
                 let record = record.unwrap();
-                if record.offset >= next {
+                if record.offset >= next.0 {
                     let key = record.key.map(|key| key.to_vec()).unwrap_or_default();
                     out.push((record.offset, key, record.value.map(|value| value.to_vec())));
                 }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
+use ottla_ids::Offset;
 use ottla_link::Clock;
 use ottla_link::control_runtime::on_disk;
 use ottla_log::compaction::{
@@ -30,7 +31,7 @@ use crate::shared::PartitionId;
 #[derive(Debug, Default)]
 struct Progress {
     /// First offset of each log that no pass has seen.
-    first_dirty: HashMap<PartitionId, i64>,
+    first_dirty: HashMap<PartitionId, Offset>,
     at_work: HashSet<PartitionId>,
     uncleanable: HashSet<PartitionId>,
     queue: Queue,
@@ -99,7 +100,7 @@ pub(crate) fn start(manager: &Arc<ReplicaManager>, tracker: &TaskTracker, stop: 
 }
 
 /// Entries of the checkpoint files, by name: a partition is known by name until it is first looked at.
-type ByName = HashMap<(String, i32), i64>;
+type ByName = HashMap<(String, i32), Offset>;
 
 fn read_checkpoints(manager: &ReplicaManager) -> ByName {
     let mut entries = ByName::new();
@@ -159,7 +160,7 @@ impl Cleaner {
                 counters.compactions.add(1);
                 counters.compacted_bytes.add(usize::try_from(report.bytes_read).unwrap_or(usize::MAX));
                 tracing::debug!(
-                    topic = %partition.topic(), partition = id.index, next, read = report.bytes_read,
+                    topic = %partition.topic(), partition = id.index, next = next.0, read = report.bytes_read,
                     written = report.bytes_written, keys = report.keys, "compacted"
                 );
             }
@@ -188,7 +189,7 @@ impl Cleaner {
         true
     }
 
-    fn choose(&self, names: &Mutex<ByName>) -> Option<(Arc<Partition>, Option<i64>)> {
+    fn choose(&self, names: &Mutex<ByName>) -> Option<(Arc<Partition>, Option<Offset>)> {
         if !self.manager.cleans_up() {
             return None;
         }
@@ -232,9 +233,9 @@ impl Cleaner {
     fn compact(
         &self,
         partition: &Partition,
-        first_dirty: Option<i64>,
+        first_dirty: Option<Offset>,
         map: &mut OffsetMap,
-    ) -> Result<Option<(i64, CompactionReport)>, CompactionError> {
+    ) -> Result<Option<(Offset, CompactionReport)>, CompactionError> {
         let Some(mut plan) = Self::plan(partition, first_dirty)? else { return Ok(None) };
         if !self.manager.has_all_in_sync(partition.id()) {
             plan.wait_for_replica();
@@ -278,7 +279,7 @@ impl Cleaner {
 
     fn plan(
         partition: &Partition,
-        first_dirty: Option<i64>,
+        first_dirty: Option<Offset>,
     ) -> Result<Option<CompactionPlan>, CompactionError> {
         let mut state = partition.lock();
         let log = state.log.as_mut().ok_or(CompactionError::Superseded)?;

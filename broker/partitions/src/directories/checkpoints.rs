@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 
-use ottla_ids::BrokerEpoch;
+use ottla_ids::{BrokerEpoch, Offset};
 use ottla_log::{Log, LogError, directory};
 use parking_lot::Mutex;
 
@@ -19,20 +19,20 @@ const CLOSE_THREADS_MIN: usize = 8;
 /// A partition's offsets as checkpoints hold them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Checkpointed {
-    pub high_watermark: i64,
-    pub recovery_point: i64,
-    pub log_start: i64,
+    pub high_watermark: Offset,
+    pub recovery_point: Offset,
+    pub log_start: Offset,
 }
 
 impl Checkpointed {
     /// Of an open log.
-    pub fn of(log: &Log, high_watermark: i64) -> Self {
+    pub fn of(log: &Log, high_watermark: Offset) -> Self {
         Self { high_watermark, recovery_point: log.recovery_point(), log_start: log.log_start_offset() }
     }
 }
 
 /// A line of a checkpoint.
-pub(crate) type Entry = (String, i32, i64);
+pub(crate) type Entry = (String, i32, Offset);
 
 /// One checkpoint of one log directory, and the only writer of its file.
 ///
@@ -69,7 +69,7 @@ impl CheckpointFile {
     /// Changes what the file says, by partition. Takes the locks of partitions as [`Self::write`] does.
     pub(crate) fn revise(
         &self,
-        change: impl FnOnce(&mut HashMap<(String, i32), i64>),
+        change: impl FnOnce(&mut HashMap<(String, i32), Offset>),
     ) -> Result<(), LogError> {
         let mut written = self.written.lock();
         let before = read_checkpoint(&self.path)?;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use ottla_ids::BrokerId;
+use ottla_ids::{BrokerId, Offset};
 use ottla_link::Clock;
 use ottla_link::simulation::{Rule, is_off};
 use ottla_log::directory::{self, Kind};
@@ -157,7 +157,8 @@ impl Directories {
             };
             let key = (found.topic, found.partition);
             stale.remove(&key);
-            let offset = |offsets: &HashMap<(String, i32), i64>| offsets.get(&key).copied().unwrap_or(0);
+            let offset =
+                |offsets: &HashMap<(String, i32), Offset>| offsets.get(&key).copied().unwrap_or(Offset::ZERO);
             let checkpointed = Checkpointed {
                 high_watermark: offset(&high_watermarks),
                 recovery_point: offset(&recovery_points),
@@ -183,7 +184,7 @@ impl Directories {
 }
 
 /// A checkpoint is a cache (I28): of one that is damaged nothing is believed, and recovery reads more.
-pub(crate) fn read_checkpoint(path: &Path) -> Result<HashMap<(String, i32), i64>, LogError> {
+pub(crate) fn read_checkpoint(path: &Path) -> Result<HashMap<(String, i32), Offset>, LogError> {
     match directory::read_checkpoint(path) {
         Err(error @ LogError::Corrupt { .. }) => {
             tracing::warn!(%error, "cannot use a checkpoint; reading the logs instead");

@@ -7,6 +7,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use ottla_ids::Offset;
 use parking_lot::{Mutex, RwLock};
 
 use super::{ReplicaManager, Topics};
@@ -45,7 +46,7 @@ impl Checkpointer<'_> {
     /// To be called after logs were truncated. What is appended there since is new to the compaction, also after a restart.
     pub(crate) fn lower_cleaner_offsets(&self) {
         for log_dir in self.directories.all().iter().filter(|dir| !dir.is_offline()) {
-            let lower = |offsets: &mut HashMap<(String, i32), i64>| {
+            let lower = |offsets: &mut HashMap<(String, i32), Offset>| {
                 for partition in self.partitions() {
                     let name = (partition.topic().to_string(), partition.index());
                     let Some(offset) = offsets.get_mut(&name) else { continue };
@@ -91,7 +92,7 @@ impl Checkpointer<'_> {
         are_written
     }
 
-    fn write(&self, file: fn(&Checkpoints) -> &CheckpointFile, offset: fn(&Checkpointed) -> i64) -> bool {
+    fn write(&self, file: fn(&Checkpoints) -> &CheckpointFile, offset: fn(&Checkpointed) -> Offset) -> bool {
         let mut are_written = true;
         for log_dir in self.directories.all().iter().filter(|dir| !dir.is_offline()) {
             let entries = || {

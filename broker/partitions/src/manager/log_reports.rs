@@ -1,7 +1,7 @@
 //! Chooses what the controller must learn about logs. For a partition without a leader, that is what this replica has, so that
 //! the most complete replica can lead. For a partition that this broker leads, that is whether it has records.
 
-use ottla_ids::LeaderEpoch;
+use ottla_ids::{LeaderEpoch, Offset};
 use ottla_metadata::image::{MetadataImage, PartitionImage};
 use ottla_proto::controller::ReplicaLog;
 
@@ -56,7 +56,7 @@ impl LogReporter<'_> {
         let Self { image, replica, partition } = self;
         let own = replica.shared.options.broker_id;
         if partition.leader == Some(own) {
-            return !partition.has_records && self.log_end() > 0;
+            return !partition.has_records && self.log_end() > Offset::ZERO;
         }
         let epoch = image.broker(own).map(|broker| broker.epoch);
         // A log that could not be opened for a while, because the disk was full, has more to tell when it is.
@@ -69,16 +69,16 @@ impl LogReporter<'_> {
         partition.compares_logs() && !partition.log_reports.iter().any(is_told)
     }
 
-    fn log_end(&self) -> i64 {
+    fn log_end(&self) -> Offset {
         self.own_end(self.replica.lock().log.as_deref())
     }
 
     /// The end of the log, or 0 while all its records are those of another cluster in tiered storage. An emptied disk has those too.
-    fn own_end(&self, log: Option<&ottla_log::Log>) -> i64 {
-        let Some(end) = log.map(ottla_log::Log::end_offset) else { return -1 };
+    fn own_end(&self, log: Option<&ottla_log::Log>) -> Offset {
+        let Some(end) = log.map(ottla_log::Log::end_offset) else { return Offset::UNKNOWN };
         let has_only_theirs = self.replica.is_read_only()
-            || self.replica.recovered.as_ref().is_some_and(|recovered| recovered.end_offset == end);
-        if has_only_theirs { 0 } else { end }
+            || self.replica.recovered.as_ref().is_some_and(|recovered| Offset(recovered.end_offset) == end);
+        if has_only_theirs { Offset::ZERO } else { end }
     }
 
     fn read_log(&self) -> ReplicaLog {
@@ -87,7 +87,8 @@ impl LogReporter<'_> {
         let log = state.log.as_deref();
         let log_end = self.own_end(log);
         // Waiting helps when a disk is not mounted or another replica may return. Here the file is there, and there is nobody else.
-        let is_all_that_is_left = log_end == 0 && state.was_never_flushed && partition.replicas.len() == 1;
+        let is_all_that_is_left =
+            log_end == Offset::ZERO && state.was_never_flushed && partition.replicas.len() == 1;
         ReplicaLog {
             topic_id: bytes::Bytes::copy_from_slice(self.replica.topic_id().as_bytes()),
             partition: self.replica.index(),
@@ -96,10 +97,11 @@ impl LogReporter<'_> {
                 .and_then(|log| log.epoch_for_offset(log_end - 1))
                 .unwrap_or(LeaderEpoch::UNKNOWN)
                 .0,
-            log_end,
+            log_end: log_end.0,
             // A new log is empty, and the partition may never have had a record.
             is_whole: is_all_that_is_left
-                || !state.is_short && (log_end > 0 || log_end == 0 && !partition.has_records),
+                || !state.is_short
+                    && (log_end > Offset::ZERO || log_end == Offset::ZERO && !partition.has_records),
         }
     }
 }

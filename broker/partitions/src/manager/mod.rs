@@ -25,7 +25,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch};
+use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
 use ottla_link::Grant;
 use ottla_metadata::config;
 use ottla_metadata::image::MetadataImage;
@@ -268,7 +268,7 @@ impl ReplicaManager {
         partition: &Partition,
         rack: &str,
         listener: &str,
-        offset: i64,
+        offset: Offset,
     ) -> BrokerId {
         if rack.is_empty() || !self.selects_by_rack || !partition.is_leader() {
             return BrokerId::NONE;

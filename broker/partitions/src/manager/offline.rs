@@ -19,6 +19,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use ottla_ids::Offset;
 use ottla_link::Clock;
 use ottla_log::{Log, OpenOptions};
 use parking_lot::Mutex;
@@ -42,7 +43,7 @@ const LOST_PAUSE_MS: u64 = 4_000;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Attempt {
     /// Where its log ended; none: it was never made.
-    end_offset: Option<i64>,
+    end_offset: Option<Offset>,
     due_ms: u64,
     pause_ms: u64,
 }
@@ -54,7 +55,7 @@ impl Attempt {
     }
 
     /// A log that is to be opened, or opened again.
-    pub(super) fn to_open(end_offset: i64) -> Self {
+    pub(super) fn to_open(end_offset: Offset) -> Self {
         Self { end_offset: Some(end_offset), ..Self::to_make() }
     }
 
@@ -90,7 +91,7 @@ impl OfflineReplicas {
     fn due(
         &self,
         now_ms: u64,
-        interrupted: &WorkQueue<i64>,
+        interrupted: &WorkQueue<Offset>,
         directories: &Directories,
     ) -> Vec<(PartitionId, Attempt)> {
         let mut waiting = self.0.lock();
@@ -171,7 +172,7 @@ impl ReplicaManager {
 
 /// Opens a log as after a crash: everything since its recovery point is read and checked. The cluster counts on what this replica
 /// had, so a log that has lost its end does not go on.
-fn open_again(replica: &Partition, end_offset: i64) -> Outcome {
+fn open_again(replica: &Partition, end_offset: Offset) -> Outcome {
     let (topic, index, log_dir) = (replica.topic(), replica.index(), replica.log_dir());
     let Some(checkpointed) = replica.checkpointed(&log_dir).filter(|_| !log_dir.is_offline()) else {
         return Outcome::Never;
@@ -190,7 +191,7 @@ fn open_again(replica: &Partition, end_offset: i64) -> Outcome {
     match Log::open(&path, replica.rules().log_config(), options) {
         Ok((log, _)) if log.end_offset() >= end_offset => Outcome::Log(Box::new(log), log_dir),
         Ok((log, _)) => {
-            tracing::error!(%topic, partition = index, log_end = log.end_offset(), end_offset, "the end of the log is missing; the partition stays offline until this node restarts");
+            tracing::error!(%topic, partition = index, log_end = log.end_offset().0, end_offset = end_offset.0, "the end of the log is missing; the partition stays offline until this node restarts");
             Outcome::Never
         }
         Err(error) if error.is_passing() || error.can_be_opened_again() => {
@@ -210,7 +211,7 @@ mod tests {
 
     #[test]
     fn a_log_that_cannot_be_opened_is_lost_after_seven_seconds() {
-        let mut attempt = Attempt::to_open(5);
+        let mut attempt = Attempt::to_open(Offset(5));
         for _ in 0..3 {
             assert_eq!(attempt.absence(), Some(Absence::Interrupted));
             attempt = attempt.later(attempt.due_ms);

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_ids::Offset;
 use ottla_wire::error_code::ErrorCode;
 
 use super::State;
@@ -11,17 +12,21 @@ use crate::waiter::{Waiter, Wakes};
 impl Leader<'_> {
     /// Moves the log's start up to `before` (-1: the high watermark). Gives the low watermark of now; while that is below
     /// the offset that was moved to, `waiter` is completed once when it gets there.
-    pub fn delete_records(&self, before: i64, waiter: &Arc<Waiter>) -> Result<(i64, i64), ErrorCode> {
+    pub fn delete_records(
+        &self,
+        before: Offset,
+        waiter: &Arc<Waiter>,
+    ) -> Result<(Offset, Offset), ErrorCode> {
         self.partition.locked(|state, wakes| self.delete_records_locked(state, before, waiter, wakes))
     }
 
     fn delete_records_locked(
         &self,
         state: &mut State,
-        before: i64,
+        before: Offset,
         waiter: &Arc<Waiter>,
         wakes: &mut Wakes,
-    ) -> Result<(i64, i64), ErrorCode> {
+    ) -> Result<(Offset, Offset), ErrorCode> {
         if state.log.is_none() {
             return Err(ErrorCode::KafkaStorageError);
         }
@@ -33,8 +38,8 @@ impl Leader<'_> {
             return Err(ErrorCode::PolicyViolation);
         }
         let high_watermark = state.machine.high_watermark();
-        let target = if before == -1 { high_watermark } else { before };
-        if target < 0 || target > high_watermark {
+        let target = if before == Offset::UNKNOWN { high_watermark } else { before };
+        if target < Offset::ZERO || target > high_watermark {
             return Err(ErrorCode::OffsetOutOfRange);
         }
         self.partition.move_log_start(state, target, wakes)?;
@@ -47,7 +52,7 @@ impl Leader<'_> {
 
     /// What became of a deletion when the wait for it is over: the low watermark, `REQUEST_TIMED_OUT` while that is lower, or
     /// `NOT_LEADER_OR_FOLLOWER` where nobody can say here any more.
-    pub fn deleted_up_to(&self, target: i64) -> Result<i64, ErrorCode> {
+    pub fn deleted_up_to(&self, target: Offset) -> Result<Offset, ErrorCode> {
         let state = self.partition.lock();
         if !state.machine.is_leader() {
             return Err(ErrorCode::NotLeaderOrFollower);

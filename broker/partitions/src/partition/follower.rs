@@ -2,7 +2,7 @@
 //! again if its offsets are outside the leader's log. The fetcher calls this code.
 
 use bytes::Bytes;
-use ottla_ids::LeaderEpoch;
+use ottla_ids::{LeaderEpoch, Offset};
 use ottla_log::{Log, LogError};
 use ottla_replica::Input;
 use ottla_replica::follower::{EpochEnd, truncation_offset};
@@ -15,9 +15,9 @@ use crate::waiter::Wakes;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FetchPosition {
     /// Next offset of the log. With `flush.messages=1` all before it is on disk.
-    pub offset: i64,
+    pub offset: Offset,
     /// First offset of the log.
-    pub log_start_offset: i64,
+    pub log_start_offset: Offset,
     /// Epoch of the last record; -1: none.
     pub last_fetched_epoch: LeaderEpoch,
     /// The epoch to fetch under.
@@ -55,7 +55,7 @@ pub(super) enum History {
 
 impl History {
     /// Compares a log with one that has this latest epoch and this end.
-    pub(super) fn compare(log: &Log, latest_epoch: LeaderEpoch, end_offset: i64) -> Self {
+    pub(super) fn compare(log: &Log, latest_epoch: LeaderEpoch, end_offset: Offset) -> Self {
         match log.end_offset_for_epoch(latest_epoch) {
             None => Self::Unknown,
             Some((epoch, end)) if epoch < latest_epoch || end < end_offset => {
@@ -67,7 +67,7 @@ impl History {
 }
 
 /// Where to cut a log whose history parts from another one there. Then the two are compared again.
-pub(super) fn cut_for(log: &Log, log_start: i64, diverging: EpochEnd) -> i64 {
+pub(super) fn cut_for(log: &Log, log_start: Offset, diverging: EpochEnd) -> Offset {
     let own = log.end_offset_for_epoch(diverging.epoch);
     let own = own.map(|(epoch, end_offset)| EpochEnd { epoch, end_offset });
     truncation_offset(diverging, own, (log_start, log.end_offset()))
@@ -111,7 +111,7 @@ impl Follower<'_> {
     }
 
     /// Whether [`Self::append`] would change more than the page cache, and could wait for the disk.
-    pub(crate) fn needs_disk(&self, records: &[u8], leader_log_start: i64) -> bool {
+    pub(crate) fn needs_disk(&self, records: &[u8], leader_log_start: Offset) -> bool {
         let (state, shared) = (&mut *self.partition.lock(), &self.partition.shared);
         let Some(log) = &mut state.log else { return false };
         shared.early_rolls.decide(log, records, &shared.grant, &mut state.early_roll_ms)
@@ -123,8 +123,8 @@ impl Follower<'_> {
     pub fn append(
         &self,
         records: &Bytes,
-        leader_high_watermark: i64,
-        leader_log_start: i64,
+        leader_high_watermark: Offset,
+        leader_log_start: Offset,
     ) -> Result<FetchPosition, FollowError> {
         self.partition.locked(|state, wakes| {
             self.append_locked(state, records, (leader_high_watermark, leader_log_start), wakes)
@@ -136,7 +136,7 @@ impl Follower<'_> {
         &self,
         state: &mut State,
         records: &Bytes,
-        (leader_high_watermark, leader_log_start): (i64, i64),
+        (leader_high_watermark, leader_log_start): (Offset, Offset),
         wakes: &mut Wakes,
     ) -> Result<(), FollowError> {
         let leader_epoch = self.leader_epoch;
@@ -192,9 +192,9 @@ impl Follower<'_> {
         let offset = cut_for(log, log_start(log, state.tier.as_deref()), diverging);
         let high_watermark = state.machine.high_watermark();
         if offset < high_watermark {
-            tracing::warn!(topic = %self.partition.topic(), partition = self.partition.index(), offset, high_watermark, "truncating committed records because of an unclean election or data loss at the leader");
+            tracing::warn!(topic = %self.partition.topic(), partition = self.partition.index(), offset = offset.0, high_watermark = high_watermark.0, "truncating committed records because of an unclean election or data loss at the leader");
         }
-        tracing::info!(topic = %self.partition.topic(), partition = self.partition.index(), offset, log_end = log.end_offset(), diverging_epoch = diverging.epoch.0, diverging_end = diverging.end_offset, own_epoch = log.latest_epoch().map(i32::from), "truncating records that the leader does not have");
+        tracing::info!(topic = %self.partition.topic(), partition = self.partition.index(), offset = offset.0, log_end = log.end_offset().0, diverging_epoch = diverging.epoch.0, diverging_end = diverging.end_offset.0, own_epoch = log.latest_epoch().map(i32::from), "truncating records that the leader does not have");
         self.partition.shared.counters.truncations.add(1);
         let cut = match &mut state.tier {
             Some(tier) => tier.truncate_log(log, offset),
@@ -211,7 +211,7 @@ impl Follower<'_> {
     }
 
     /// A log that was to be cut needs what was to stay, and no more, to go on when it is opened again.
-    pub(crate) fn cut_short(&self, state: &State, error: &LogError, offset: i64) -> FollowError {
+    pub(crate) fn cut_short(&self, state: &State, error: &LogError, offset: Offset) -> FollowError {
         if state.log.is_some() {
             return FollowError::Refused(error.to_string());
         }
@@ -223,7 +223,7 @@ impl Follower<'_> {
 
     /// The leader does not have the offset, nor an epoch that this log shares: start over where its log begins. The
     /// leader has all that is committed, so nothing committed is lost.
-    pub fn start_over(&self, leader_start: i64) -> Result<FetchPosition, FollowError> {
+    pub fn start_over(&self, leader_start: Offset) -> Result<FetchPosition, FollowError> {
         self.partition.locked(|state, wakes| self.start_over_locked(state, leader_start, wakes))?;
         self.fetch_position()
     }
@@ -231,7 +231,7 @@ impl Follower<'_> {
     fn start_over_locked(
         &self,
         state: &mut State,
-        leader_start: i64,
+        leader_start: Offset,
         wakes: &mut Wakes,
     ) -> Result<(), FollowError> {
         state.followed_log(self.leader_epoch)?;
@@ -239,15 +239,15 @@ impl Follower<'_> {
         let own_end = log.end_offset();
         if log.log_start_offset() == own_end {
             // A new replica of a log of which the beginning is gone: nothing is lost, and nothing is wrong.
-            tracing::debug!(topic = %self.partition.topic(), partition = self.partition.index(), own_end, leader_start, "starting where the leader's log begins");
+            tracing::debug!(topic = %self.partition.topic(), partition = self.partition.index(), own_end = own_end.0, leader_start = leader_start.0, "starting where the leader's log begins");
         } else {
-            tracing::warn!(topic = %self.partition.topic(), partition = self.partition.index(), own_end, leader_start, "the leader no longer has the next record that this replica needs; starting over");
+            tracing::warn!(topic = %self.partition.topic(), partition = self.partition.index(), own_end = own_end.0, leader_start = leader_start.0, "the leader no longer has the next record that this replica needs; starting over");
             self.partition.shared.counters.truncations.add(1);
         }
         let cleared = state.tier.as_mut().map_or(Ok(()), |tier| tier.clear(leader_start, log));
         if let Err(error) = cleared.and_then(|()| log.truncate_fully_and_start_at(leader_start)) {
             self.partition.broken(state, &error, wakes);
-            return Err(self.cut_short(state, &error, 0));
+            return Err(self.cut_short(state, &error, Offset::ZERO));
         }
         let (log_start, log_end) = (log.log_start_offset(), log.end_offset());
         self.partition.shared.log_was_cut.notify_one();

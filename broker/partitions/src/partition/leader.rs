@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use ottla_ids::LeaderEpoch;
+use ottla_ids::{LeaderEpoch, Offset};
 use ottla_link::control_runtime::aside;
 use ottla_log::LogError;
 use ottla_replica::{Input, Now};
@@ -46,13 +46,13 @@ pub(super) struct AppendMode {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AppendedRecords {
     /// Offset of the first record.
-    pub base_offset: i64,
+    pub base_offset: Offset,
     /// Offset of the last record; the acknowledgement waits for it.
-    pub last_offset: i64,
+    pub last_offset: Offset,
     /// The time that was written into the records (log-append time); otherwise -1.
     pub log_append_time_ms: i64,
     /// First offset of the log.
-    pub log_start_offset: i64,
+    pub log_start_offset: Offset,
     /// Leader epoch at the time of the append.
     pub leader_epoch: LeaderEpoch,
     /// Bytes that were written. The topic's codec can make them many more than the client has sent.
@@ -295,7 +295,7 @@ impl Leader<'_> {
         let (log_start_offset, log_end) = (log_start(log, state.tier.as_deref()), log.end_offset());
         state.verifier.appended(producer, mode.admission);
         if !info.is_duplicate {
-            if info.first_offset == 0 {
+            if info.first_offset == Offset::ZERO {
                 // The controller is to know that an empty log is not all of this partition.
                 self.partition.shared.logs_to_tell.put(self.partition.id(), ());
             }

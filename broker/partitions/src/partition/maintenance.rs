@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use ottla_ids::Offset;
 use ottla_link::log_limit::LogLimit;
 use ottla_log::{DeletionTicket, Log, LogError};
 use ottla_replica::Input;
@@ -84,7 +85,8 @@ impl Maintenance<'_> {
         }
         let removed = match deleted {
             Ok(files) => {
-                let log_start = state.log.as_ref().map_or(0, |log| log_start(log, state.tier.as_deref()));
+                let log_start =
+                    state.log.as_ref().map_or(Offset::ZERO, |log| log_start(log, state.tier.as_deref()));
                 self.partition.step(&mut state, Input::LogStartMoved { log_start }, &mut wakes);
                 files
             }

@@ -41,7 +41,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use arc_swap::ArcSwap;
-use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch};
+use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
 use ottla_link::Lock;
 use ottla_link::simulation::{Rule, is_off};
 use ottla_log::{Log, LogError};
@@ -104,7 +104,7 @@ pub struct State {
     /// When it last closed a small segment, or was opened; see `shared/rolls.rs`.
     early_roll_ms: u64,
     /// The log's end when it was last looked at whether somebody appends; -1: not yet.
-    end_seen: i64,
+    end_seen: Offset,
 }
 
 impl State {
@@ -211,8 +211,8 @@ impl Partition {
         let options = rules.machine_options(&shared.options);
         let tier =
             log.as_deref_mut().and_then(|log| ReplicaTier::open(log, rules.tier(), recovered.as_ref()));
-        let high_watermark = log.as_ref().map_or(0, |log| {
-            let known = checkpointed.map_or(0, |checkpointed| checkpointed.high_watermark);
+        let high_watermark = log.as_ref().map_or(Offset::ZERO, |log| {
+            let known = checkpointed.map_or(Offset::ZERO, |checkpointed| checkpointed.high_watermark);
             known.clamp(log.log_start_offset(), log.end_offset().max(log.log_start_offset()))
         });
         if let Some(log) = &mut log
@@ -238,7 +238,7 @@ impl Partition {
             verifier: TransactionVerifier::new(),
             refused: RefusedBatches::default(),
             early_roll_ms: shared.grant.clock().monotonic_ms(),
-            end_seen: -1,
+            end_seen: Offset::UNKNOWN,
         };
         Self {
             id,
@@ -381,7 +381,7 @@ impl Partition {
                 if let Some(log) = &mut state.log {
                     log.begin_leader_epoch(leader_epoch, start_offset);
                 }
-                tracing::debug!(topic = %self.topic, partition = self.id.index, leader_epoch = leader_epoch.0, start_offset, "leads");
+                tracing::debug!(topic = %self.topic, partition = self.id.index, leader_epoch = leader_epoch.0, start_offset = start_offset.0, "leads");
             }
             Effect::AskPredecessors => self.shared.predecessors.put(self.id, ()),
             Effect::LeadershipLost => {
@@ -486,7 +486,7 @@ impl Partition {
     pub(crate) fn move_log_start(
         &self,
         state: &mut State,
-        target: i64,
+        target: Offset,
         wakes: &mut Wakes,
     ) -> Result<(), ErrorCode> {
         let Some(log) = &mut state.log else { return Err(ErrorCode::KafkaStorageError) };

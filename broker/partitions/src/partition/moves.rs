@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
-use ottla_ids::LeaderEpoch;
+use ottla_ids::{LeaderEpoch, Offset};
 use ottla_link::Clock;
 use ottla_log::{Log, LogError, directory};
 use ottla_wire::error_code::ErrorCode;
@@ -80,9 +80,9 @@ enum Next {
     /// These bytes, read when the log's generation was this.
     Append(ottla_log::ReadSlice, u64),
     /// Its records from there on are not the log's any more.
-    Truncate(i64),
+    Truncate(Offset),
     /// The log begins there.
-    StartOver(i64),
+    StartOver(Offset),
     /// It has everything.
     CaughtUp,
 }
@@ -106,7 +106,7 @@ impl Partition {
             partition: self.index(),
             log_dir: Arc::clone(&moving.target),
             size_bytes: moving.size_bytes.load(Ordering::Relaxed),
-            offset_lag: (end - moving.end_offset.load(Ordering::Relaxed)).max(0),
+            offset_lag: (end - Offset(moving.end_offset.load(Ordering::Relaxed))).max(0),
             is_future: true,
         }));
         held
@@ -203,7 +203,7 @@ impl<'a> Move<'a> {
             }
             let size_before = copy.size_bytes();
             let has_everything = self.copy_step(&mut copy)?;
-            moving.end_offset.store(copy.end_offset(), Ordering::Relaxed);
+            moving.end_offset.store(copy.end_offset().0, Ordering::Relaxed);
             moving.size_bytes.store(copy.size_bytes(), Ordering::Relaxed);
             if has_everything {
                 copy.flush()?;
@@ -404,7 +404,7 @@ mod tests {
     fn log_of(path: &Path, epochs: &[(i32, i64)]) -> Box<Log> {
         let mut log = Log::create(path, uuid::Uuid::from_u128(7), LogConfig::default(), 0).unwrap();
         for (epoch, end_offset) in epochs {
-            while log.end_offset() < *end_offset {
+            while log.end_offset() < Offset(*end_offset) {
                 let mut builder = BatchBuilder::new(BatchOptions::default());
                 builder.add(0, None, Some(epoch.to_string().as_bytes()), &[]).unwrap();
                 let mut batch = BytesMut::from(&builder.finish().unwrap()[..]);
@@ -437,7 +437,7 @@ mod tests {
             let mut copy = log_of(&path("copy"), copied);
             if copied.is_empty() {
                 // The replica began there, until it started over with another leader's log.
-                copy.truncate_fully_and_start_at(120).unwrap();
+                copy.truncate_fully_and_start_at(Offset(120)).unwrap();
             }
             let mut steps = 0;
             let one_move = Move { partition: &partition, moving: Moving::to(partition.log_dir()) };
@@ -445,7 +445,8 @@ mod tests {
                 steps += 1;
                 assert!(steps < 20, "{copied:?}: the copy ends at {}", copy.end_offset());
             }
-            let bytes = |log: &Log| log.read(0, 1 << 20, 110, true).unwrap().to_bytes().unwrap();
+            let bytes =
+                |log: &Log| log.read(Offset(0), 1 << 20, Offset(110), true).unwrap().to_bytes().unwrap();
             assert!(bytes(&copy) == bytes(partition.lock().log.as_ref().unwrap()), "{copied:?}");
         }
     }

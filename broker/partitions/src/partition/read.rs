@@ -3,7 +3,7 @@
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 
-use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch};
+use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
 use ottla_link::simulation::{Rule, is_off};
 use ottla_log::{Found, Log, LogError, ReadSlice, TimeQuery, Timed};
 use ottla_replica::follower::EpochEnd;
@@ -40,7 +40,7 @@ pub struct FetchingReplica {
 #[derive(Debug, Clone, Copy)]
 pub struct FetchPartition {
     /// First offset wanted.
-    pub offset: i64,
+    pub offset: Offset,
     /// Of records.
     pub bytes_max: usize,
     /// The leader epoch that the reader knows; -1: none.
@@ -48,7 +48,7 @@ pub struct FetchPartition {
     /// Epoch of the reader's last record; -1: none.
     pub last_fetched_epoch: LeaderEpoch,
     /// First offset of a follower's log.
-    pub log_start_offset: i64,
+    pub log_start_offset: Offset,
     /// For consumers.
     pub isolation: Isolation,
     /// None: a consumer.
@@ -69,19 +69,19 @@ pub struct FetchResult {
     /// Kafka's error.
     pub error: ErrorCode,
     /// First offset that is not committed.
-    pub high_watermark: i64,
+    pub high_watermark: Offset,
     /// First offset that an open transaction holds back, at most the high watermark.
-    pub last_stable_offset: i64,
+    pub last_stable_offset: Offset,
     /// First offset of the log.
-    pub log_start_offset: i64,
+    pub log_start_offset: Offset,
     /// With read committed: aborted transactions within the slice, as (producer id, first offset).
-    pub aborted: Option<Vec<(i64, i64)>>,
+    pub aborted: Option<Vec<(i64, Offset)>>,
     /// Where the records lie; none: there are none.
     pub slice: Option<ReadSlice>,
     /// Counts those bytes once they are on their way to a consumer.
     pub traffic: Option<Arc<PartitionTraffic>>,
     /// The reader's history is not the leader's (epoch, end offset): it truncates and asks again.
-    pub diverging: Option<(LeaderEpoch, i64)>,
+    pub diverging: Option<(LeaderEpoch, Offset)>,
     /// -1: read here.
     pub preferred_read_replica: BrokerId,
     /// The throttle of replication, or the quota for downloads, holds its records back: it is to be looked at again.
@@ -97,9 +97,9 @@ impl FetchResult {
     pub fn refused(error: ErrorCode) -> Self {
         Self {
             error,
-            high_watermark: -1,
-            last_stable_offset: -1,
-            log_start_offset: -1,
+            high_watermark: Offset::UNKNOWN,
+            last_stable_offset: Offset::UNKNOWN,
+            log_start_offset: Offset::UNKNOWN,
             aborted: None,
             slice: None,
             traffic: None,
@@ -114,7 +114,7 @@ impl FetchResult {
 
 /// With this error Kafka tells a consumer nothing more. A follower starts over at the log's start.
 fn out_of_range(fetch: &FetchPartition, bounds: &FetchResult) -> FetchResult {
-    let log_start_offset = if fetch.replica.is_some() { bounds.log_start_offset } else { -1 };
+    let log_start_offset = if fetch.replica.is_some() { bounds.log_start_offset } else { Offset::UNKNOWN };
     FetchResult { log_start_offset, ..FetchResult::refused(ErrorCode::OffsetOutOfRange) }
 }
 
@@ -146,13 +146,13 @@ pub struct OffsetSearch {
     current_leader_epoch: LeaderEpoch,
     allow_follower: bool,
     /// The record is not before this offset.
-    from: i64,
+    from: Offset,
 }
 
 impl OffsetSearch {
     /// `isolation` none: a follower, which sees the whole log.
     pub fn new(query: OffsetQuery, isolation: Option<Isolation>, current_leader_epoch: LeaderEpoch) -> Self {
-        Self { query, isolation, current_leader_epoch, allow_follower: false, from: 0 }
+        Self { query, isolation, current_leader_epoch, allow_follower: false, from: Offset::ZERO }
     }
 
     /// For tools that inspect replicas: a follower answers too, and records count before they are committed.
@@ -167,20 +167,21 @@ pub struct FoundOffset {
     /// The record's time stamp; -1 with latest and earliest.
     pub timestamp: i64,
     /// The offset.
-    pub offset: i64,
+    pub offset: Offset,
     /// Leader epoch of the offset; -1: not known.
     pub leader_epoch: LeaderEpoch,
 }
 
 impl FoundOffset {
     /// There is no such offset.
-    pub const NONE: Self = Self { timestamp: -1, offset: -1, leader_epoch: LeaderEpoch::UNKNOWN };
+    pub const NONE: Self =
+        Self { timestamp: -1, offset: Offset::UNKNOWN, leader_epoch: LeaderEpoch::UNKNOWN };
 }
 
 /// Up to where a reader sees the log.
 struct Reach {
     /// The offset behind the last record that it sees.
-    end_offset: i64,
+    end_offset: Offset,
     /// The error with which to answer instead if the answer is that end, or that there is no record before it.
     is_known: Result<(), ErrorCode>,
 }
@@ -267,7 +268,7 @@ impl Reader<'_> {
             return Ok(FetchResult { diverging, ..Self::offsets(state) });
         }
         let bounds = Self::offsets(state);
-        let log_end = state.log.as_deref().map_or(0, ottla_log::Log::end_offset);
+        let log_end = state.log.as_deref().map_or(Offset::ZERO, ottla_log::Log::end_offset);
         let end = match (fetch.replica, fetch.isolation) {
             (Some(_), _) => log_end,
             (None, Isolation::ReadUncommitted) => bounds.high_watermark,
@@ -333,7 +334,7 @@ impl Reader<'_> {
     }
 
     /// The in-sync follower that has most of the log, of those that `is_near` and that have this offset (KIP-392); -1: none.
-    pub fn nearest_follower(&self, offset: i64, is_near: impl Fn(BrokerId) -> bool) -> BrokerId {
+    pub fn nearest_follower(&self, offset: Offset, is_near: impl Fn(BrokerId) -> bool) -> BrokerId {
         let state = self.partition.lock();
         if !state.machine.is_leader() {
             return BrokerId::NONE;
@@ -348,7 +349,7 @@ impl Reader<'_> {
         &self,
         state: &mut State,
         fetch: &FetchPartition,
-        end: i64,
+        end: Offset,
         mut result: FetchResult,
         wakes: &mut Wakes,
     ) -> Result<FetchResult, Box<FetchResult>> {
@@ -428,7 +429,7 @@ impl Reader<'_> {
     fn divergence(
         state: &State,
         fetch: &FetchPartition,
-    ) -> Result<Option<(LeaderEpoch, i64)>, Box<FetchResult>> {
+    ) -> Result<Option<(LeaderEpoch, Offset)>, Box<FetchResult>> {
         if !fetch.last_fetched_epoch.is_known() {
             return Ok(None);
         }
@@ -499,10 +500,10 @@ impl Reader<'_> {
         self.check_reader(&state, current_leader_epoch, allow_follower)?;
         let (log, tier) = (state.log.as_deref().ok_or(ErrorCode::KafkaStorageError)?, state.tier.as_deref());
         let reach = self.reach(&state, log, isolation);
-        let at = |offset: Option<i64>| {
+        let at = |offset: Option<Offset>| {
             let leader_epoch =
                 offset.and_then(|offset| log.epoch_for_offset(offset)).unwrap_or(LeaderEpoch::UNKNOWN);
-            Ok(Break(FoundOffset { timestamp: -1, offset: offset.unwrap_or(-1), leader_epoch }))
+            Ok(Break(FoundOffset { timestamp: -1, offset: offset.unwrap_or(Offset::UNKNOWN), leader_epoch }))
         };
         let time = match (query, tier) {
             (OffsetQuery::Latest, _) => {
@@ -528,7 +529,7 @@ impl Reader<'_> {
             return match place.search(self.partition.shared.options.tier.as_ref(), timestamp)? {
                 Searched::Here(found) if found.offset < reach.end_offset => Ok(Break(found)),
                 Searched::Here(_) => reach.is_known.map(|()| Break(FoundOffset::NONE)),
-                Searched::NotBefore(offset) => go_on(offset),
+                Searched::NotBefore(offset) => go_on(Offset(offset)),
             };
         }
         let timed = log.segments().timed_batch(time, from).map_err(|error| error.code())?;
@@ -597,7 +598,7 @@ impl Reader<'_> {
     /// `offset` on, below the high watermark or, with `up_to_log_end`, all that there is.
     pub fn read_own(
         &self,
-        offset: i64,
+        offset: Offset,
         bytes_max: usize,
         up_to_log_end: bool,
     ) -> Result<Option<ReadSlice>, ErrorCode> {

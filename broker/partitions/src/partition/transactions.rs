@@ -5,7 +5,7 @@
 //! belongs to it. Otherwise, a late record could arrive after the marker of its transaction and hold back the last stable offset
 //! for ever. Each question has a guard; a marker that arrives between the answer and the append makes the guard invalid.
 
-use ottla_ids::LeaderEpoch;
+use ottla_ids::{LeaderEpoch, Offset};
 use ottla_link::Clock;
 use ottla_link::simulation::{Rule, is_off};
 use ottla_log::{Log, LogError, Remembered, SharedLimit};
@@ -100,7 +100,7 @@ pub struct ActiveProducer {
     /// Of the last marker, or -1.
     pub coordinator_epoch: i32,
     /// First offset of its open transaction, or -1.
-    pub transaction_start_offset: i64,
+    pub transaction_start_offset: Offset,
 }
 
 /// Whether a batch is part of a transaction: one look at one byte.
@@ -242,7 +242,7 @@ impl Transactions<'_> {
                 last_sequence: producer.batches.back().map_or(-1, |batch| batch.last_sequence),
                 last_timestamp_ms: producer.timestamp,
                 coordinator_epoch: producer.coordinator_epoch,
-                transaction_start_offset: producer.transaction_start.unwrap_or(-1),
+                transaction_start_offset: producer.transaction_start.unwrap_or(Offset::UNKNOWN),
             })
             .collect();
         producers.sort_unstable_by_key(|producer| producer.producer_id);

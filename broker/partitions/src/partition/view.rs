@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_ids::{BrokerId, LeaderEpoch};
+use ottla_ids::{BrokerId, LeaderEpoch, Offset};
 use ottla_replica::FollowerView;
 
 use super::{Partition, State};
@@ -13,11 +13,11 @@ use crate::tier::replica::{TierView, log_start};
 #[derive(Debug, Clone)]
 pub struct PartitionView {
     /// First offset.
-    pub log_start_offset: i64,
+    pub log_start_offset: Offset,
     /// Next offset.
-    pub log_end_offset: i64,
+    pub log_end_offset: Offset,
     /// First offset that is not committed.
-    pub high_watermark: i64,
+    pub high_watermark: Offset,
     /// Bytes of all segments.
     pub size_bytes: u64,
     /// Whether this replica leads.
@@ -35,7 +35,7 @@ pub struct PartitionView {
     /// Just as many in the ISR as `min.insync.replicas` wants.
     pub is_at_min_isr: bool,
     /// Where transactions that are not over begin, or the high watermark.
-    pub last_stable_offset: i64,
+    pub last_stable_offset: Offset,
     /// Producers with sequence numbers whose state the log keeps.
     pub producers: usize,
     /// What the leader knows of its followers.
@@ -48,8 +48,8 @@ impl PartitionView {
     fn of(state: &State) -> Self {
         let log = state.log.as_deref();
         Self {
-            log_start_offset: log.map_or(-1, |log| log_start(log, state.tier.as_deref())),
-            log_end_offset: log.map_or(-1, ottla_log::Log::end_offset),
+            log_start_offset: log.map_or(Offset::UNKNOWN, |log| log_start(log, state.tier.as_deref())),
+            log_end_offset: log.map_or(Offset::UNKNOWN, ottla_log::Log::end_offset),
             high_watermark: state.machine.high_watermark(),
             size_bytes: log.map_or(0, ottla_log::Log::size_bytes),
             is_leader: state.machine.is_leader(),
@@ -59,7 +59,8 @@ impl PartitionView {
             replica_count: state.machine.replica_count(),
             is_under_min_isr: state.machine.is_under_min_isr(),
             is_at_min_isr: state.machine.is_at_min_isr(),
-            last_stable_offset: log.map_or(-1, |log| log.last_stable_offset(state.machine.high_watermark())),
+            last_stable_offset: log
+                .map_or(Offset::UNKNOWN, |log| log.last_stable_offset(state.machine.high_watermark())),
             producers: log.map_or(0, |log| log.producers().len()),
             followers: state.machine.followers().collect(),
             log_dir: Arc::clone(&state.log_dir),
@@ -81,7 +82,7 @@ impl Partition {
     }
 
     /// What is committed lies below it.
-    pub fn high_watermark(&self) -> i64 {
+    pub fn high_watermark(&self) -> Offset {
         self.lock().machine.high_watermark()
     }
 

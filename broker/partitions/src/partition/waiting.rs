@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use ottla_ids::Offset;
 use ottla_replica::PartitionMachine;
 
 use crate::waiter::{FetchInterest, InterestKind, Waiter, Wakes};
@@ -10,7 +11,7 @@ use crate::waiter::{FetchInterest, InterestKind, Waiter, Wakes};
 /// A reply that waits until the partition has reached an offset.
 #[derive(Debug)]
 struct Wait {
-    offset: i64,
+    offset: Offset,
     waiter: Arc<Waiter>,
 }
 
@@ -34,17 +35,17 @@ pub(crate) struct WaitingRequests {
 }
 
 impl WaitingRequests {
-    pub(super) fn add_ack(&mut self, last_offset: i64, waiter: &Arc<Waiter>) {
+    pub(super) fn add_ack(&mut self, last_offset: Offset, waiter: &Arc<Waiter>) {
         // Requests of different connections may arrive here in another order than their appends.
         let at = self.acks.iter().rposition(|other| other.offset <= last_offset).map_or(0, |at| at + 1);
         self.acks.insert(at, Wait { offset: last_offset, waiter: Arc::clone(waiter) });
     }
 
-    pub(super) fn add_sync(&mut self, last_offset: i64, waiter: &Arc<Waiter>) {
+    pub(super) fn add_sync(&mut self, last_offset: Offset, waiter: &Arc<Waiter>) {
         self.syncs.push(Wait { offset: last_offset, waiter: Arc::clone(waiter) });
     }
 
-    pub(super) fn add_deletion(&mut self, log_start: i64, waiter: &Arc<Waiter>) {
+    pub(super) fn add_deletion(&mut self, log_start: Offset, waiter: &Arc<Waiter>) {
         self.deletions.push(Wait { offset: log_start, waiter: Arc::clone(waiter) });
     }
 
@@ -70,7 +71,7 @@ impl WaitingRequests {
     }
 
     /// Completes the replies whose records are on this replica's disk.
-    pub(super) fn release_syncs(&mut self, synced_end: i64, wakes: &mut Wakes) {
+    pub(super) fn release_syncs(&mut self, synced_end: Offset, wakes: &mut Wakes) {
         for wait in self.syncs.extract_if(.., |wait| wait.offset < synced_end) {
             wakes.add_waiter(wait.waiter);
         }

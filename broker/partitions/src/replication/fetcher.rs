@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_ids::{BrokerId, LeaderEpoch};
+use ottla_ids::{BrokerId, LeaderEpoch, Offset};
 use ottla_link::control_runtime::{aside, aside_if_many};
 use ottla_link::log_limit::LogLimit;
 use ottla_replica::follower::EpochEnd;
@@ -127,7 +127,7 @@ struct Followed {
     /// The throttle causes the pause.
     is_throttled: bool,
     /// The last records have counted against the throttle, which applies if the log still ends before this offset.
-    throttled_below: Option<i64>,
+    throttled_below: Option<Offset>,
     /// The partition's work for the disk was started in this leader epoch, and not for an earlier entry.
     owns_disk_work: bool,
 }
@@ -418,9 +418,9 @@ impl Fetcher {
             let partition = fetch_request::Partition {
                 partition: id.index,
                 current_leader_epoch: position.leader_epoch.0,
-                fetch_offset: position.offset,
+                fetch_offset: position.offset.0,
                 last_fetched_epoch: position.last_fetched_epoch.0,
-                log_start_offset: position.log_start_offset,
+                log_start_offset: position.log_start_offset.0,
                 partition_max_bytes: options.replica_fetch_partition_bytes_max,
                 ..Default::default()
             };
@@ -520,7 +520,7 @@ impl Fetcher {
             ErrorCode::None if answer.diverging_epoch.end_offset >= 0 => {
                 let diverging = EpochEnd {
                     epoch: LeaderEpoch(answer.diverging_epoch.epoch),
-                    end_offset: answer.diverging_epoch.end_offset,
+                    end_offset: Offset(answer.diverging_epoch.end_offset),
                 };
                 self.on_disk(id, 0, move |partition| {
                     partition.as_follower(epoch).truncate_to_leader(diverging).map(drop)
@@ -530,7 +530,7 @@ impl Fetcher {
             ErrorCode::OffsetOutOfRange => {
                 let leader_start = answer.log_start_offset.max(0);
                 self.on_disk(id, 0, move |partition| {
-                    partition.as_follower(epoch).start_over(leader_start).map(drop)
+                    partition.as_follower(epoch).start_over(Offset(leader_start)).map(drop)
                 });
             }
             ErrorCode::OffsetMovedToTieredStorage => self.behind_store.push(id),
@@ -557,19 +557,25 @@ impl Fetcher {
         if !records.is_empty() && followed.partition.rules().is_throttled_as_follower(id.index) {
             let shared = self.manager.shared();
             shared.throttles.follower.count(shared.grant.clock().monotonic_ms(), records.len() as u64);
-            followed.throttled_below = Some(high_watermark);
+            followed.throttled_below = Some(Offset(high_watermark));
         }
         // This comes first, because it also decides whether the append begins a new segment.
-        let needs_disk = followed.partition.as_follower(epoch).needs_disk(&records, log_start_offset);
+        let needs_disk = followed.partition.as_follower(epoch).needs_disk(&records, Offset(log_start_offset));
         if needs_disk || (!records.is_empty() && Instant::now() >= append_until) {
             // A copy, because a slice would keep the whole response in memory.
             let records = Bytes::copy_from_slice(&records);
             return self.on_disk(id, records.len(), move |partition| {
-                partition.as_follower(epoch).append(&records, high_watermark, log_start_offset).map(drop)
+                partition
+                    .as_follower(epoch)
+                    .append(&records, Offset(high_watermark), Offset(log_start_offset))
+                    .map(drop)
             });
         }
-        let position =
-            followed.partition.as_follower(epoch).append(&records, high_watermark, log_start_offset);
+        let position = followed.partition.as_follower(epoch).append(
+            &records,
+            Offset(high_watermark),
+            Offset(log_start_offset),
+        );
         if position.is_ok() {
             followed.pause_ms = PAUSE_MS_MIN;
         }

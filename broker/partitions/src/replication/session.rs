@@ -137,7 +137,7 @@ impl FollowerSession {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ottla_ids::LeaderEpoch;
+    use ottla_ids::{LeaderEpoch, Offset};
     use uuid::Uuid;
 
     fn id(index: i32) -> PartitionId {
@@ -146,8 +146,8 @@ mod tests {
 
     fn at(offset: i64) -> FetchPosition {
         FetchPosition {
-            offset,
-            log_start_offset: 0,
+            offset: Offset(offset),
+            log_start_offset: Offset(0),
             last_fetched_epoch: LeaderEpoch::UNKNOWN,
             leader_epoch: LeaderEpoch(3),
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch};
+use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
 use ottla_link::{Clock, Grant};
 use ottla_replica::fetch_session::{PartitionKey, PartitionRequest, TopicKey};
 use ottla_security::Principal;
@@ -136,12 +136,12 @@ async fn fetch(broker: &Broker, request: FetchRequest) -> FetchResponse {
             asked.partitions.push((
                 key(topic.topic_id, partition.partition),
                 PartitionRequest {
-                    fetch_offset: partition.fetch_offset,
+                    fetch_offset: Offset(partition.fetch_offset),
                     bytes_max: partition.partition_max_bytes,
                     current_leader_epoch: LeaderEpoch(partition.current_leader_epoch),
                     last_fetched_epoch: LeaderEpoch(partition.last_fetched_epoch),
-                    log_start_offset: partition.log_start_offset,
-                    high_watermark: partition.high_watermark,
+                    log_start_offset: Offset(partition.log_start_offset),
+                    high_watermark: Offset(partition.high_watermark),
                 },
             ));
         }
@@ -157,17 +157,17 @@ async fn fetch(broker: &Broker, request: FetchRequest) -> FetchResponse {
     };
     for (key, result) in answer.partitions {
         let TopicKey::Id(id) = key.topic else { panic!("a follower names topics by id") };
-        let (epoch, end_offset) = result.diverging.unwrap_or((LeaderEpoch::UNKNOWN, -1));
+        let (epoch, end_offset) = result.diverging.unwrap_or((LeaderEpoch::UNKNOWN, Offset::UNKNOWN));
         response.responses.push(fetch_response::Response {
             topic_id: Uuid::from_u128(id),
             partitions: vec![fetch_response::Partition {
                 partition_index: key.index,
                 error_code: result.error.code(),
-                high_watermark: result.high_watermark,
-                last_stable_offset: result.last_stable_offset,
-                log_start_offset: result.log_start_offset,
+                high_watermark: result.high_watermark.0,
+                last_stable_offset: result.last_stable_offset.0,
+                log_start_offset: result.log_start_offset.0,
                 records: result.slice.map(|slice| Records::Bytes(slice.to_bytes().unwrap())),
-                diverging_epoch: fetch_response::DivergingEpoch { epoch: epoch.0, end_offset },
+                diverging_epoch: fetch_response::DivergingEpoch { epoch: epoch.0, end_offset: end_offset.0 },
                 ..Default::default()
             }],
             ..Default::default()
@@ -210,16 +210,16 @@ async fn an_acks_all_append_is_acknowledged_when_the_follower_has_it() {
     let leader = one.partition(0);
     for round in 0..20 {
         let appended = leader.as_leader().append(batch("value"), -1, Clock::wall_ms()).unwrap();
-        assert_eq!(appended.base_offset, round);
+        assert_eq!(appended.base_offset, Offset(round));
         let waiter = Waiter::new(1);
         if leader.as_leader().await_ack(&appended, &waiter) == AckState::Pending {
             assert!(waiter.wait_at_most(Duration::from_secs(10)).await, "round {round}");
         }
         assert_eq!(leader.as_leader().ack_result(&appended), AckState::Done);
-        assert!(two.partition(0).view().log_end_offset > round);
+        assert!(two.partition(0).view().log_end_offset > Offset(round));
     }
     // The watermark of the last append reaches the follower with the end of its waiting fetch.
-    eventually("the follower's watermark", || two.partition(0).high_watermark() == 20).await;
+    eventually("the follower's watermark", || two.partition(0).high_watermark() == Offset(20)).await;
     stop.cancel();
 }
 
@@ -256,9 +256,9 @@ async fn a_follower_that_waits_for_its_disk_goes_on_with_other_partitions() {
     two.manager.apply_image(&later, None);
     let other = append(1, now_ms);
     eventually("the new epoch", || one.partition(1).as_leader().ack_result(&other) == AckState::Done).await;
-    assert_eq!(two.partition(0).view().log_end_offset, 1);
+    assert_eq!(two.partition(0).view().log_end_offset, Offset(1));
     drop(disk);
-    eventually("the new segment", || one.partition(0).high_watermark() == 2).await;
+    eventually("the new segment", || one.partition(0).high_watermark() == Offset(2)).await;
     stop.cancel();
 }
 
@@ -269,7 +269,7 @@ async fn a_fetcher_that_is_out_of_time_leaves_the_appends_to_other_threads() {
     let disk = two.partition(0).log_dir().follower_turns.take_all().await;
     let appended = one.partition(0).as_leader().append(batch("value"), -1, Clock::wall_ms()).unwrap();
     tokio::time::sleep(Duration::from_millis(200)).await;
-    assert_eq!(two.partition(0).view().log_end_offset, 0);
+    assert_eq!(two.partition(0).view().log_end_offset, Offset(0));
     drop(disk);
     eventually("the append", || one.partition(0).as_leader().ack_result(&appended) == AckState::Done).await;
     stop.cancel();
@@ -283,7 +283,7 @@ async fn a_follower_that_flushes_every_record_reports_only_what_is_on_its_disk()
     let log_dir = two.partition(0).log_dir();
     let disk = log_dir.follower_turns.take_all().await;
     let appended = one.partition(0).as_leader().append(batch("value"), -1, Clock::wall_ms()).unwrap();
-    eventually("the append", || two.partition(0).view().log_end_offset == 1).await;
+    eventually("the append", || two.partition(0).view().log_end_offset == Offset(1)).await;
     tokio::time::sleep(Duration::from_millis(50)).await;
     assert_eq!(one.partition(0).as_leader().ack_result(&appended), AckState::Pending);
     assert!(log_dir.sync_queue.take_now().is_empty(), "one sync is enough");
@@ -308,14 +308,14 @@ async fn a_new_follower_of_a_log_that_starts_inside_a_batch_catches_up() {
     }
     let leader = one.partition(0);
     leader.as_leader().append(builder.finish().unwrap(), 1, Clock::wall_ms()).unwrap();
-    leader.as_leader().delete_records(5, &Waiter::new(1)).unwrap();
-    assert_eq!(leader.view().log_start_offset, 5);
+    leader.as_leader().delete_records(Offset(5), &Waiter::new(1)).unwrap();
+    assert_eq!(leader.view().log_start_offset, Offset(5));
     let stop = CancellationToken::new();
     tokio::spawn(super::fetcher::run(Arc::clone(&two.manager), stop.clone()));
     two.manager.apply_image(&alone, None);
     eventually("caught up", || {
         let view = two.partition(0).view();
-        (view.log_start_offset, view.log_end_offset) == (5, 10)
+        (view.log_start_offset, view.log_end_offset) == (Offset(5), Offset(10))
     })
     .await;
     stop.cancel();
@@ -350,25 +350,25 @@ async fn a_follower_cuts_what_its_new_leader_does_not_have() {
     for _ in 0..3 {
         leader.as_leader().append(batch("common"), 1, Clock::wall_ms()).unwrap();
     }
-    eventually("replicated", || two.partition(0).view().log_end_offset == 3).await;
+    eventually("replicated", || two.partition(0).view().log_end_offset == Offset(3)).await;
     // Broker 2 leads for a while, alone, and appends what nobody else has.
     let alone = image(port, 1, 2, (1, 1), &[2]);
     two.manager.apply_image(&alone, None);
     for _ in 0..4 {
         two.partition(0).as_leader().append(batch("lost"), 1, Clock::wall_ms()).unwrap();
     }
-    assert_eq!(two.partition(0).view().log_end_offset, 7);
+    assert_eq!(two.partition(0).view().log_end_offset, Offset(7));
     // Broker 1 never heard of it and leads again in a later epoch: an unclean election.
     let back = image(port, 1, 1, (2, 2), &[1]);
     one.manager.apply_image(&back, None);
     one.partition(0).as_leader().append(batch("kept"), 1, Clock::wall_ms()).unwrap();
     two.manager.apply_image(&back, None);
-    eventually("cut and continued", || two.partition(0).view().log_end_offset == 4).await;
+    eventually("cut and continued", || two.partition(0).view().log_end_offset == Offset(4)).await;
     let id = PartitionId { topic_id: one.partition(0).topic_id(), index: 0 };
     let own = |broker: &Broker| {
         let state = broker.manager.by_id(id).unwrap();
         let log = state.lock();
-        log.log.as_ref().unwrap().read(0, 1 << 20, 4, true).unwrap().to_bytes().unwrap()
+        log.log.as_ref().unwrap().read(Offset(0), 1 << 20, Offset(4), true).unwrap().to_bytes().unwrap()
     };
     assert_eq!(own(&one), own(&two), "replicas are the same bytes");
     stop.cancel();
@@ -406,12 +406,12 @@ async fn a_waiting_consumer_is_woken_when_the_follower_has_the_record() {
     let consumer = Arc::clone(&one);
     let key = move |index| PartitionKey { topic: TopicKey::Id(id.as_u128()), index };
     let asked = PartitionRequest {
-        fetch_offset: 0,
+        fetch_offset: Offset(0),
         bytes_max: 1 << 20,
         current_leader_epoch: LeaderEpoch::UNKNOWN,
         last_fetched_epoch: LeaderEpoch::UNKNOWN,
-        log_start_offset: -1,
-        high_watermark: -1,
+        log_start_offset: Offset::UNKNOWN,
+        high_watermark: Offset::UNKNOWN,
     };
     let fetch = |session: (i32, i32), partitions: Vec<i32>| Fetch {
         wait_ms_max: 20_000,
@@ -435,7 +435,10 @@ async fn a_waiting_consumer_is_woken_when_the_follower_has_the_record() {
             .map(|index| {
                 (
                     key(index),
-                    PartitionRequest { fetch_offset: i64::from(session.1 < 0 && index == 1), ..asked },
+                    PartitionRequest {
+                        fetch_offset: Offset(i64::from(session.1 < 0 && index == 1)),
+                        ..asked
+                    },
                 )
             })
             .collect(),
@@ -462,12 +465,12 @@ async fn a_followers_session_outlives_its_last_partition() {
     let id = one.partition(0).topic_id();
     let key = PartitionKey { topic: TopicKey::Id(id.as_u128()), index: 0 };
     let asked = PartitionRequest {
-        fetch_offset: 0,
+        fetch_offset: Offset(0),
         bytes_max: 1 << 20,
         current_leader_epoch: LeaderEpoch::UNKNOWN,
         last_fetched_epoch: LeaderEpoch::UNKNOWN,
-        log_start_offset: 0,
-        high_watermark: -1,
+        log_start_offset: Offset(0),
+        high_watermark: Offset::UNKNOWN,
     };
     let fetch = |session_id, session_epoch, partitions, forgotten| Fetch {
         wait_ms_max: 0,

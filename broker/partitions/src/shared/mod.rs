@@ -13,7 +13,7 @@ pub mod unreachable;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use ottla_ids::{BrokerId, LeaderEpoch, PartitionEpoch};
+use ottla_ids::{BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 use ottla_link::{Counter, Grant, Times};
 use ottla_replica::IsrMember;
 use parking_lot::Mutex;
@@ -161,7 +161,7 @@ pub struct ReplicaShared {
     /// To the moves between log directories.
     pub move_queue: WorkQueue<()>,
     /// Partitions whose log could not go on, and may when it is opened again: the log's end.
-    pub interrupted: WorkQueue<i64>,
+    pub interrupted: WorkQueue<Offset>,
     /// Leaders that clients are not sent to for a moment.
     pub unreachable: Unreachable,
     /// How fast partitions are moved.

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use ottla_ids::{BrokerId, LeaderEpoch};
+use ottla_ids::{BrokerId, LeaderEpoch, Offset};
 use ottla_link::{Clock, Grant};
 use ottla_metadata::image::MetadataImage;
 use ottla_replica::follower::EpochEnd;
@@ -162,7 +162,7 @@ fn what_a_crash_left_unsynced_is_synced_and_counts() {
     let queued = partition.log_dir().sync_queue.take_now();
     assert_eq!(queued.len(), 1, "the group commit hears of it");
     assert!(partition.flusher().sync());
-    assert_eq!((partition.high_watermark(), manager.unserved().len()), (3, 0));
+    assert_eq!((partition.high_watermark(), manager.unserved().len()), (Offset(3), 0));
     // As a follower it may not tell of them before.
     drop((partition, manager));
     let manager = start(directory.path(), &every_record);
@@ -181,7 +181,7 @@ fn a_follower_tells_its_log_end_only_to_tools_that_inspect_replicas() {
     let latest = crate::OffsetQuery::Latest;
     let inspect =
         |epoch| follower.reader().search_offset(OffsetSearch::of_replica(latest, epoch), &mut || {});
-    assert_eq!(inspect(LeaderEpoch::UNKNOWN).unwrap().offset, 1);
+    assert_eq!(inspect(LeaderEpoch::UNKNOWN).unwrap().offset, Offset(1));
     assert!(inspect(LeaderEpoch(5)).is_err());
     assert!(follower.reader().list_offset(latest, None, LeaderEpoch::UNKNOWN).is_err());
 }
@@ -245,7 +245,11 @@ fn closed_segments_are_flushed_whatever_the_settings() {
         assert!(!partition.lock().log.as_ref().unwrap().is_young(), "a new log is flushed once");
         recovery_points.push(partition.lock().log.as_ref().unwrap().recovery_point());
     }
-    assert_eq!(recovery_points, [0, 0, 3, 3, 3], "only closed segments of more than 1 MiB move it");
+    assert_eq!(
+        recovery_points,
+        [0, 0, 3, 3, 3].map(Offset),
+        "only closed segments of more than 1 MiB move it"
+    );
 }
 
 /// The same where the setting is new: what was appended before is waited for too.
@@ -276,7 +280,7 @@ fn a_new_topic_of_an_old_name_has_its_own_checkpoints() {
         old.as_leader().append(batch(), 1, Clock::wall_ms()).unwrap();
     }
     old.flusher().sync();
-    old.as_leader().delete_records(15, &Waiter::new(1)).unwrap();
+    old.as_leader().delete_records(Offset(15), &Waiter::new(1)).unwrap();
     manager.checkpointer().write_recovery_points();
     manager.apply_image(&Arc::new(MetadataImage::default()), None);
     let new = led(&manager, &[1], 1, 5);
@@ -288,7 +292,7 @@ fn a_new_topic_of_an_old_name_has_its_own_checkpoints() {
     let partition = led(&manager, &[1], 1, 6);
     let state = partition.lock();
     let log = state.log.as_ref().expect("the partition is served");
-    assert_eq!((log.log_start_offset(), log.end_offset()), (0, 3));
+    assert_eq!((log.log_start_offset(), log.end_offset()), (Offset(0), Offset(3)));
 }
 
 /// Most names never return: a broker that remembered them all would run out of memory.
@@ -345,7 +349,7 @@ fn damage_below_the_recovery_point_takes_the_only_copy_offline_and_changes_nothi
     std::fs::remove_file(directory.path().join(ottla_log::directory::RECOVERY_POINTS)).unwrap();
     let manager = start(directory.path(), &[]);
     let partition = led(&manager, &[1], 1, 7);
-    assert_eq!(partition.as_leader().append(batch(), 1, Clock::wall_ms()).unwrap().base_offset, 0);
+    assert_eq!(partition.as_leader().append(batch(), 1, Clock::wall_ms()).unwrap().base_offset, Offset(0));
 }
 
 /// I29: with another replica in sync the log is cut at the damage, and gets the rest from there.
@@ -355,7 +359,7 @@ fn damage_below_the_recovery_point_is_replicated_again_when_others_have_it() {
     damaged_below_the_recovery_point(directory.path());
     let manager = start(directory.path(), &[]);
     let partition = led(&manager, &[2], 2, 6);
-    assert_eq!(partition.as_follower(LeaderEpoch(6)).fetch_position().unwrap().offset, 0);
+    assert_eq!(partition.as_follower(LeaderEpoch(6)).fetch_position().unwrap().offset, Offset(0));
 }
 
 /// I29: the replica need not restart if the others get in sync only later.
@@ -366,7 +370,7 @@ fn damage_below_the_recovery_point_is_replicated_again_once_others_have_it() {
     let manager = start(directory.path(), &[]);
     assert!(led(&manager, &[1], -1, 6).view().is_offline);
     let partition = led(&manager, &[2], 2, 7);
-    assert_eq!(partition.as_follower(LeaderEpoch(7)).fetch_position().unwrap().offset, 0);
+    assert_eq!(partition.as_follower(LeaderEpoch(7)).fetch_position().unwrap().offset, Offset(0));
     assert_eq!(partition.absence(), None);
 }
 
@@ -385,7 +389,7 @@ fn damaged_checkpoints_are_not_believed() {
         }
         let manager = start(directory.path(), &[]);
         let partition = led(&manager, &[1], 1, 6);
-        assert_eq!(partition.lock().log.as_ref().unwrap().end_offset(), 1, "{content:?}");
+        assert_eq!(partition.lock().log.as_ref().unwrap().end_offset(), Offset(1), "{content:?}");
     }
 }
 
@@ -415,14 +419,14 @@ fn ended_transactions_are_stable_after_a_crash() {
                 .unwrap();
         }
     }
-    partition.report(ottla_replica::Input::Appended { log_end: 2 });
+    partition.report(ottla_replica::Input::Appended { log_end: Offset(2) });
     manager.checkpointer().write_high_watermarks();
     drop((partition, manager));
     let manager = start(directory.path(), &[]);
     let partition = led(&manager, &[1], 1, 6);
     let state = partition.lock();
-    assert_eq!(state.machine.high_watermark(), 2);
-    assert_eq!(state.log.as_ref().unwrap().last_stable_offset(2), 2);
+    assert_eq!(state.machine.high_watermark(), Offset(2));
+    assert_eq!(state.log.as_ref().unwrap().last_stable_offset(Offset(2)), Offset(2));
 }
 
 /// I36: what lies where a replica is to be made, and is not it, is neither served nor written over.
@@ -439,7 +443,10 @@ fn files_of_nobody_are_set_aside() {
         }
         let manager = start(directory.path(), &[]);
         let partition = led(&manager, &[1], 1, 6);
-        assert_eq!(partition.as_leader().append(batch(), 1, Clock::wall_ms()).unwrap().base_offset, 0);
+        assert_eq!(
+            partition.as_leader().append(batch(), 1, Clock::wall_ms()).unwrap().base_offset,
+            Offset(0)
+        );
         drop((partition, manager));
         std::fs::remove_dir_all(&path).unwrap();
     }
@@ -499,7 +506,11 @@ fn a_checkpoint_has_one_writer_at_a_time() {
         for _ in 0..4 {
             scope.spawn(|| {
                 for _ in 0..WRITES {
-                    log_dir.checkpoints.cleaner_offsets.write(|| vec![("topic".into(), 0, next())]).unwrap();
+                    log_dir
+                        .checkpoints
+                        .cleaner_offsets
+                        .write(|| vec![("topic".into(), 0, Offset(next()))])
+                        .unwrap();
                 }
             });
         }
@@ -530,7 +541,10 @@ fn a_topic_made_again_while_the_broker_was_down_has_its_own_directory() {
         let manager = start(directory.path(), &[]);
         manager.apply_image(&image_of(8, 1, 1, 1, (5, 0), &[1]), None);
         let partition = manager.by_name(TOPIC, 0).unwrap();
-        assert_eq!(partition.as_leader().append(batch(), 1, Clock::wall_ms()).unwrap().base_offset, 0);
+        assert_eq!(
+            partition.as_leader().append(batch(), 1, Clock::wall_ms()).unwrap().base_offset,
+            Offset(0)
+        );
         assert!(partition.flusher().sync() && !partition.log_dir().is_offline());
         let place = directory.path().join(format!("{TOPIC}-0"));
         let owner = ottla_log::directory::read_topic_id(&place).unwrap();
@@ -549,7 +563,7 @@ fn an_offline_replica_goes_with_its_topic() {
     assert!(led(&manager, &[1], 1, 6).lock().log.is_none());
     manager.apply_image(&image_of(8, 1, 1, 1, (5, 0), &[1]), None);
     let partition = manager.by_name(TOPIC, 0).unwrap();
-    assert_eq!(partition.as_leader().append(batch(), 1, Clock::wall_ms()).unwrap().base_offset, 0);
+    assert_eq!(partition.as_leader().append(batch(), 1, Clock::wall_ms()).unwrap().base_offset, Offset(0));
     let names = directories_of_topic(directory.path());
     assert!(names.len() == 2 && names[1].ends_with("-delete"), "{names:?}");
 }
@@ -576,7 +590,7 @@ fn logs_that_no_image_has_claimed_yet_keep_their_offsets() {
     for _ in 0..4 {
         partition.as_leader().append(batch(), 1, Clock::wall_ms()).unwrap();
     }
-    partition.as_leader().delete_records(3, &Waiter::new(1)).unwrap();
+    partition.as_leader().delete_records(Offset(3), &Waiter::new(1)).unwrap();
     manager.close();
     drop((partition, manager));
     for is_stopped in [false, true] {
@@ -589,7 +603,10 @@ fn logs_that_no_image_has_claimed_yet_keep_their_offsets() {
     }
     let manager = start(directory.path(), &[]);
     let view = led(&manager, &[1], 1, 6).view();
-    assert_eq!((view.log_start_offset, view.high_watermark, view.log_end_offset), (3, 4, 4));
+    assert_eq!(
+        (view.log_start_offset, view.high_watermark, view.log_end_offset),
+        (Offset(3), Offset(4), Offset(4))
+    );
 }
 
 /// Somebody moves a file of a log: only the partition goes offline, not its directory, and it continues when the file is back. If it led,
@@ -604,7 +621,7 @@ fn a_log_that_lost_a_file_comes_back_with_it() {
     let aside = directory.path().join("aside");
     for round in 0..2 {
         for offset in 0..3 {
-            assert_eq!(append().unwrap().base_offset, round * 3 + offset);
+            assert_eq!(append().unwrap().base_offset, Offset(round * 3 + offset));
         }
         // Twice, and its files are closed.
         partition.maintenance().rest_if_idle();
@@ -625,7 +642,7 @@ fn a_log_that_lost_a_file_comes_back_with_it() {
         led(&manager, &[1], 1, epoch + 1);
         assert!(partition.is_leader());
     }
-    assert_eq!(append().unwrap().base_offset, 6);
+    assert_eq!(append().unwrap().base_offset, Offset(6));
     // Without its records it does not go on, and another one is to lead.
     partition.maintenance().rest_if_idle();
     partition.maintenance().rest_if_idle();
@@ -645,12 +662,12 @@ fn a_follower_that_may_be_back_in_a_moment_is_not_lost() {
     let partition = led(&manager, &[1, 2], 2, 5);
     let mut next = batch().to_vec();
     next[7] = 1; // Its offset.
-    partition.as_follower(LeaderEpoch(5)).append(&batch(), 0, 0).unwrap();
+    partition.as_follower(LeaderEpoch(5)).append(&batch(), Offset(0), Offset(0)).unwrap();
     let data = directory.path().join(format!("{TOPIC}-0/00000000000000000000.log"));
     partition.maintenance().rest_if_idle();
     partition.maintenance().rest_if_idle();
     std::fs::remove_file(&data).unwrap();
-    partition.as_follower(LeaderEpoch(5)).append(&next.into(), 0, 0).unwrap_err();
+    partition.as_follower(LeaderEpoch(5)).append(&next.into(), Offset(0), Offset(0)).unwrap_err();
     assert!(partition.lock().log.is_none() && partition.absence().is_none());
 }
 
@@ -681,16 +698,16 @@ fn what_is_appended_after_a_truncation_is_new_to_the_compaction_after_a_restart_
     manager.close();
     drop((partition, manager));
     let path = directory.path().join(ottla_log::directory::CLEANER_OFFSETS);
-    ottla_log::directory::write_checkpoint(&path, &[(TOPIC.to_owned(), 0, 4)]).unwrap();
+    ottla_log::directory::write_checkpoint(&path, &[(TOPIC.to_owned(), 0, Offset(4))]).unwrap();
     let manager = start(directory.path(), &[]);
     let partition = led(&manager, &[2], 2, 6);
     for (cut_at, first_dirty) in [(5, 4), (2, 2)] {
         partition
             .as_follower(LeaderEpoch(6))
-            .truncate_to_leader(EpochEnd { epoch: LeaderEpoch(5), end_offset: cut_at })
+            .truncate_to_leader(EpochEnd { epoch: LeaderEpoch(5), end_offset: Offset(cut_at) })
             .unwrap();
         manager.checkpointer().lower_cleaner_offsets();
         let offsets = ottla_log::directory::read_checkpoint(&path).unwrap();
-        assert_eq!(offsets[&(TOPIC.to_owned(), 0)], first_dirty);
+        assert_eq!(offsets[&(TOPIC.to_owned(), 0)], Offset(first_dirty));
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
+use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 use ottla_link::{Clock, Grant};
 use ottla_metadata::image::{LogIndex, MetadataDelta, MetadataImage};
 use ottla_metadata::internal_topics::CONSUMER_OFFSETS;
@@ -118,9 +118,13 @@ fn a_minimum_that_was_raised_before_the_isr_shrank_counts() {
     let (appended, waiter) = (node.append(), Waiter::new(1));
     assert_eq!(node.partition().as_leader().await_ack(&appended, &waiter), AckState::Pending);
     node.hears(vec![minimum(2), role(1, (5, 1), &[1])]);
-    assert_eq!((node.partition().high_watermark(), waiter.is_complete()), (0, false));
+    assert_eq!((node.partition().high_watermark(), waiter.is_complete()), (Offset(0), false));
     node.hears(vec![minimum(1)]);
-    assert_eq!((node.partition().high_watermark(), waiter.is_complete()), (1, true), "as somebody wants it");
+    assert_eq!(
+        (node.partition().high_watermark(), waiter.is_complete()),
+        (Offset(1), true),
+        "as somebody wants it"
+    );
 }
 
 /// Under the minimum a replica outside the ISR can take over, because nothing is committed without it (KIP-966). A lower minimum is for
@@ -131,7 +135,7 @@ fn a_minimum_that_was_lowered_after_the_leader_was_replaced_commits_nothing_ther
     node.hears(vec![minimum(2), role(1, (5, 1), &[1])]);
     node.append();
     node.hears(vec![role(2, (6, 2), &[2]), minimum(1)]);
-    assert_eq!((node.partition().is_leader(), node.partition().high_watermark()), (false, 0));
+    assert_eq!((node.partition().is_leader(), node.partition().high_watermark()), (false, Offset(0)));
 }
 
 /// Nobody has waited for the end of its lease: if it is cut off, it answers clients until then.
@@ -144,7 +148,7 @@ fn a_leader_that_was_unregistered_may_answer_for_a_whole_lease() {
     node.append();
     for _ in 0..2 {
         node.manager.tick();
-        assert_eq!(node.partition().high_watermark(), 0);
+        assert_eq!(node.partition().high_watermark(), Offset(0));
         node.hears(vec![minimum(1)]);
     }
 }
@@ -163,9 +167,9 @@ fn a_replica_that_is_taking_over_accepts_a_write() {
         partition_epoch: PartitionEpoch(1),
         replicas: vec![BrokerId(1), BrokerId(2)],
         isr: vec![BrokerId(1)],
-        log_start: 0,
-        log_end: 0,
-        synced_end: 0,
+        log_start: Offset(0),
+        log_end: Offset(0),
+        synced_end: Offset(0),
         rivals: Rivals { brokers: Arc::default(), lease_ms: 0 },
     };
     std::thread::scope(|scope| {
@@ -175,7 +179,7 @@ fn a_replica_that_is_taking_over_accepts_a_write() {
         std::thread::sleep(std::time::Duration::from_millis(100));
         partition.step(&mut state, Input::Assigned(assignment), &mut waiter::Wakes::default());
         drop(state);
-        assert_eq!(writer.join().unwrap().unwrap().base_offset, 0);
+        assert_eq!(writer.join().unwrap().unwrap().base_offset, Offset(0));
     });
 }
 
@@ -199,7 +203,7 @@ fn replicas_that_go_together_share_one_sync_of_their_log_directory() {
     node.append();
     node.manager.apply_image(&image_of(8, 1, 20, 1, (0, 0), &[1]), None);
     assert_eq!(syncs_and_removals(), (1, 10));
-    assert_eq!(node.append().base_offset, 0, "the new topic of the same name is empty");
+    assert_eq!(node.append().base_offset, Offset(0), "the new topic of the same name is empty");
 }
 
 #[test]
@@ -259,7 +263,7 @@ fn a_new_topic_waits_until_a_large_deleted_one_has_given_up_its_name() {
         assert_eq!((node.directories_of(TOPIC), node.replicas_of(TOPIC)), (left, 0));
         assert!(node.manager.work_on_backlog());
     }
-    assert_eq!((node.directories_of(TOPIC), node.append().base_offset), (2, 0));
+    assert_eq!((node.directories_of(TOPIC), node.append().base_offset), (2, Offset(0)));
     assert_eq!(node.manager.directories().take_due(u64::MAX).len(), AT_ONCE_MAX + 150);
 }
 
@@ -292,7 +296,7 @@ fn a_search_by_time_can_pause_inside_a_partition() {
     let found = partition
         .reader()
         .search_offset(OffsetSearch::new(OffsetQuery::AtOrAfter(6), None, LeaderEpoch::UNKNOWN), &mut pause);
-    assert_eq!((found.unwrap().offset, pauses), (BATCHES, 2));
+    assert_eq!((found.unwrap().offset, pauses), (Offset(BATCHES), 2));
 }
 
 /// Counts the log lines that say that cleanup is off.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch};
+use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
 use ottla_link::{Clock, Grant};
 use ottla_test_images::{TOPIC, image};
 use ottla_wire::error_code::ErrorCode;
@@ -72,11 +72,11 @@ fn batch(value: &[u8]) -> Bytes {
 
 fn read(offset: i64) -> FetchPartition {
     FetchPartition {
-        offset,
+        offset: Offset(offset),
         bytes_max: 64 << 20,
         current_leader_epoch: LeaderEpoch(5),
         last_fetched_epoch: LeaderEpoch::UNKNOWN,
-        log_start_offset: -1,
+        log_start_offset: Offset::UNKNOWN,
         isolation: Isolation::ReadUncommitted,
         replica: None,
         is_eligible: true,
@@ -104,12 +104,15 @@ async fn a_replica_moves_while_it_is_written_to_and_keeps_every_record() {
         node.moved_to(&target).await;
     }
     let view = partition.view();
-    assert_eq!((view.log_start_offset, view.log_end_offset, view.high_watermark), (0, 5_000, 5_000));
+    assert_eq!(
+        (view.log_start_offset, view.log_end_offset, view.high_watermark),
+        (Offset(0), Offset(5_000), Offset(5_000))
+    );
     let mut offset = 0;
     while offset < 5_000 {
         let slice = partition.reader().fetch(&read(offset)).slice.unwrap();
-        assert!(slice.length > 0 && slice.next_offset_max > offset);
-        offset = slice.next_offset_max;
+        assert!(slice.length > 0 && slice.next_offset_max > Offset(offset));
+        offset = slice.next_offset_max.0;
     }
     let names = |path: &std::path::Path| -> Vec<String> {
         std::fs::read_dir(path)
@@ -131,7 +134,7 @@ async fn a_replica_moves_while_it_is_written_to_and_keeps_every_record() {
     drop(partition);
     let Node { manager, dir, .. } = node;
     drop(manager);
-    assert_eq!(open(dir).partition().view().log_end_offset, 5_000, "and after a restart");
+    assert_eq!(open(dir).partition().view().log_end_offset, Offset(5_000), "and after a restart");
 }
 
 /// A crash can leave a directory without a topic id, and the next start can create the replica in the other log directory.
@@ -145,7 +148,7 @@ async fn a_move_clears_away_what_a_crash_has_left_in_its_target() {
     std::fs::create_dir(target.join(format!("{TOPIC}-0"))).unwrap();
     node.manager.move_replica(TOPIC, 0, target.to_str().unwrap()).unwrap();
     node.moved_to(&target).await;
-    assert_eq!(node.partition().view().log_end_offset, 1);
+    assert_eq!(node.partition().view().log_end_offset, Offset(1));
 }
 
 #[test]
@@ -186,7 +189,7 @@ fn what_lies_in_two_directories_is_kept_once_and_the_longer_one() {
     }
     let node = open_again(node);
     node.partition().as_leader().append(batch(b"y"), 1, Clock::wall_ms()).unwrap();
-    assert_eq!(node.partition().view().log_end_offset, 2);
+    assert_eq!(node.partition().view().log_end_offset, Offset(2));
     let held = [&own, &other].map(|path| path.join(&name).is_dir());
     assert_ne!(held[0], held[1], "only one is left");
 }
@@ -213,7 +216,10 @@ fn a_disk_that_is_back_does_not_take_the_place_of_the_replica_in_service() {
     newer.append_as_leader(&mut bytes::BytesMut::from(&batch(b"after")[..]), LeaderEpoch(9), 0).unwrap();
     newer.close().unwrap();
     let node = open_again(node);
-    assert_eq!((node.partition().log_dir().path(), node.partition().view().log_end_offset), (&*other, 1));
+    assert_eq!(
+        (node.partition().log_dir().path(), node.partition().view().log_end_offset),
+        (&*other, Offset(1))
+    );
     let aside = names_of_topic(&own);
     assert!(aside.len() == 1 && aside[0].ends_with("-stray"), "{aside:?}");
     assert!(std::fs::metadata(own.join(&aside[0]).join("00000000000000000000.log")).unwrap().len() > 0);
@@ -233,7 +239,7 @@ fn a_copy_under_another_name_is_not_the_replica() {
         std::fs::copy(entry.path(), to.join(entry.file_name())).unwrap();
     }
     let node = open_again(node);
-    assert_eq!(node.partition().view().log_end_offset, 1);
+    assert_eq!(node.partition().view().log_end_offset, Offset(1));
     let names = names_of_topic(&own);
     assert!(names.len() == 2 && names[0].starts_with("backup") && names[0].ends_with("-stray"), "{names:?}");
     assert_eq!(names[1], format!("{TOPIC}-0"));
@@ -274,7 +280,7 @@ fn nothing_is_made_in_the_place_of_a_link_that_leads_nowhere() {
     std::fs::rename(&place, &disk).unwrap();
     std::os::unix::fs::symlink(&disk, &place).unwrap();
     let node = open_again(node);
-    assert_eq!(node.partition().view().log_end_offset, 1);
+    assert_eq!(node.partition().view().log_end_offset, Offset(1));
     node.manager.close();
     std::fs::rename(&disk, node.dir.path().join("unmounted")).unwrap();
     let node = open_again(node);
@@ -300,7 +306,7 @@ async fn a_move_that_was_cut_short_goes_on_after_a_restart() {
     assert!(node.partition().held()[1].is_future);
     let (tasks, stop) = node.start();
     node.moved_to(&target).await;
-    assert_eq!(node.partition().view().log_end_offset, 50);
+    assert_eq!(node.partition().view().log_end_offset, Offset(50));
     stop.cancel();
     tasks.close();
     tasks.wait().await;
@@ -383,15 +389,26 @@ fn a_consumer_is_sent_to_the_follower_that_is_near_and_in_sync() {
     node.manager.apply_image(&image(1, 1, 1, (5, 1), &[1, 2]), None);
     partition.as_leader().append(batch(b"x"), 1, Clock::wall_ms()).unwrap();
     assert_eq!(
-        partition.reader().nearest_follower(0, |_| true),
+        partition.reader().nearest_follower(Offset(0), |_| true),
         BrokerId::NONE,
         "nothing is known of the follower"
     );
     let follower = FetchingReplica { broker_id: BrokerId(2), broker_epoch: BrokerEpoch(20) };
-    partition.reader().fetch(&FetchPartition { replica: Some(follower), log_start_offset: 0, ..read(1) });
-    assert_eq!(partition.reader().nearest_follower(1, |broker| broker == BrokerId(2)), BrokerId(2));
-    assert_eq!(partition.reader().nearest_follower(1, |broker| broker == BrokerId(3)), BrokerId::NONE);
-    assert_eq!(partition.reader().nearest_follower(2, |_| true), BrokerId::NONE, "it has not got so far");
+    partition.reader().fetch(&FetchPartition {
+        replica: Some(follower),
+        log_start_offset: Offset(0),
+        ..read(1)
+    });
+    assert_eq!(partition.reader().nearest_follower(Offset(1), |broker| broker == BrokerId(2)), BrokerId(2));
+    assert_eq!(
+        partition.reader().nearest_follower(Offset(1), |broker| broker == BrokerId(3)),
+        BrokerId::NONE
+    );
+    assert_eq!(
+        partition.reader().nearest_follower(Offset(2), |_| true),
+        BrokerId::NONE,
+        "it has not got so far"
+    );
     let sent = partition.reader().fetch(&FetchPartition { preferred_read_replica: BrokerId(2), ..read(0) });
     assert_eq!(
         (sent.error, sent.preferred_read_replica, sent.slice.is_none()),
@@ -451,5 +468,8 @@ fn a_sync_that_fails_while_the_replica_moves_costs_only_the_old_directory() {
     });
     stop.cancel();
     assert_eq!((removed.len(), old.is_offline(), partition.log_dir().is_offline()), (0, true, false));
-    assert_eq!(partition.as_leader().append(batch(b"new"), 1, Clock::wall_ms()).unwrap().base_offset, 1);
+    assert_eq!(
+        partition.as_leader().append(batch(b"new"), 1, Clock::wall_ms()).unwrap().base_offset,
+        Offset(1)
+    );
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch};
+use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
 use ottla_link::{Clock, Grant};
 use ottla_metadata::image::LogIndex;
 use ottla_proto::metadata::metadata_record::Record;
@@ -85,22 +85,22 @@ fn key(index: i32) -> PartitionKey {
 
 fn at(fetch_offset: i64) -> PartitionRequest {
     PartitionRequest {
-        fetch_offset,
+        fetch_offset: Offset(fetch_offset),
         bytes_max: 1 << 20,
         current_leader_epoch: LeaderEpoch::UNKNOWN,
         last_fetched_epoch: LeaderEpoch::UNKNOWN,
-        log_start_offset: -1,
-        high_watermark: -1,
+        log_start_offset: Offset::UNKNOWN,
+        high_watermark: Offset::UNKNOWN,
     }
 }
 
 fn read(offset: i64, current_leader_epoch: i32) -> FetchPartition {
     FetchPartition {
-        offset,
+        offset: Offset(offset),
         bytes_max: 1 << 20,
         current_leader_epoch: LeaderEpoch(current_leader_epoch),
         last_fetched_epoch: LeaderEpoch::UNKNOWN,
-        log_start_offset: -1,
+        log_start_offset: Offset::UNKNOWN,
         isolation: Isolation::ReadUncommitted,
         replica: None,
         is_eligible: false,
@@ -129,10 +129,13 @@ fn an_opened_log_directory_is_for_its_user_alone() {
 fn alone_in_the_isr_an_append_is_committed_and_read_at_once() {
     let node = node(&[1]);
     let appended = node.produce(0);
-    assert_eq!((appended.base_offset, appended.last_offset, appended.leader_epoch), (0, 0, LeaderEpoch(5)));
+    assert_eq!(
+        (appended.base_offset, appended.last_offset, appended.leader_epoch),
+        (Offset(0), Offset(0), LeaderEpoch(5))
+    );
     assert_eq!(node.partition(0).as_leader().await_ack(&appended, &Waiter::new(1)), AckState::Done);
     let result = node.partition(0).reader().fetch(&read(0, 5));
-    assert_eq!((result.error, result.high_watermark), (ErrorCode::None, 1));
+    assert_eq!((result.error, result.high_watermark), (ErrorCode::None, Offset(1)));
     assert_eq!(result.slice.unwrap().length, batch().len());
 }
 
@@ -234,7 +237,7 @@ fn a_coordinator_appends_only_in_its_own_epoch() {
     let append =
         |epoch| node.partition(0).as_leader().append_as_coordinator(batch(), -1, epoch, Clock::wall_ms());
     assert_eq!(append(LeaderEpoch(4)).unwrap_err().code, ErrorCode::NotLeaderOrFollower);
-    assert_eq!(append(LeaderEpoch(5)).unwrap().base_offset, 0);
+    assert_eq!(append(LeaderEpoch(5)).unwrap().base_offset, Offset(0));
 }
 
 #[test]
@@ -253,7 +256,7 @@ fn offsets_out_of_the_log_are_refused_and_uncommitted_ones_wait() {
     let node = node(&[1, 2]);
     node.produce(0);
     let result = node.partition(0).reader().fetch(&read(1, -1));
-    assert_eq!((result.error, result.high_watermark), (ErrorCode::None, 0), "written, not committed");
+    assert_eq!((result.error, result.high_watermark), (ErrorCode::None, Offset(0)), "written, not committed");
     assert!(
         node.partition(0).reader().fetch(&read(0, -1)).slice.is_none(),
         "nothing above the watermark is seen (I41)"
@@ -261,7 +264,7 @@ fn offsets_out_of_the_log_are_refused_and_uncommitted_ones_wait() {
     let beyond = node.partition(0).reader().fetch(&read(2, -1));
     assert_eq!(
         (beyond.error, beyond.high_watermark, beyond.log_start_offset),
-        (ErrorCode::OffsetOutOfRange, -1, -1)
+        (ErrorCode::OffsetOutOfRange, Offset::UNKNOWN, Offset::UNKNOWN)
     );
 }
 
@@ -275,7 +278,7 @@ fn a_follower_that_parted_is_told_where() {
     };
     assert_eq!(
         fetch(9, LeaderEpoch(5)).diverging,
-        Some((LeaderEpoch(5), 1)),
+        Some((LeaderEpoch(5), Offset(1))),
         "longer than the leader in the same epoch"
     );
     assert_eq!(fetch(1, LeaderEpoch(5)).diverging, None);
@@ -291,10 +294,10 @@ fn epochs_that_have_not_been_are_not_known() {
     node.produce(0);
     let ask =
         |epoch| node.partition(0).reader().end_offset_for_leader_epoch(epoch, LeaderEpoch::UNKNOWN).unwrap();
-    assert_eq!(ask(LeaderEpoch(5)).map(|end| (end.epoch, end.end_offset)), Some((LeaderEpoch(5), 1)));
+    assert_eq!(ask(LeaderEpoch(5)).map(|end| (end.epoch, end.end_offset)), Some((LeaderEpoch(5), Offset(1))));
     assert_eq!((ask(LeaderEpoch(6)), ask(LeaderEpoch(100)), ask(LeaderEpoch::UNKNOWN)), (None, None, None));
     // Its records are gone: who has read up to where the next epoch begins reads on there.
-    assert_eq!(ask(LeaderEpoch(3)).map(|end| (end.epoch, end.end_offset)), Some((LeaderEpoch(3), 0)));
+    assert_eq!(ask(LeaderEpoch(3)).map(|end| (end.epoch, end.end_offset)), Some((LeaderEpoch(3), Offset(0))));
 }
 
 #[test]
@@ -311,7 +314,7 @@ fn records_of_a_compacted_topic_are_not_deleted() {
         let records = [MetadataRecord { record: Some(record) }];
         let changed = image(1, 2, 1, (5, 0), &[1]).apply(LogIndex(100), &records).unwrap().0;
         node.manager.apply_image(&Arc::new(changed), None);
-        node.partition(0).as_leader().delete_records(-1, &Waiter::new(1))
+        node.partition(0).as_leader().delete_records(Offset::UNKNOWN, &Waiter::new(1))
     };
     assert_eq!(policy("compact"), Err(ErrorCode::PolicyViolation));
     assert!(policy("compact,delete").is_ok());
@@ -328,19 +331,19 @@ async fn delete_records_waits_for_the_followers() {
         log_start_offset,
         ..read(offset, 5)
     };
-    partition.reader().fetch(&follower(1, 0));
+    partition.reader().fetch(&follower(1, Offset(0)));
     let waiter = Waiter::new(1);
-    assert_eq!(partition.as_leader().delete_records(2, &waiter), Err(ErrorCode::OffsetOutOfRange));
-    assert_eq!(partition.as_leader().delete_records(-1, &waiter), Ok((0, 1)));
+    assert_eq!(partition.as_leader().delete_records(Offset(2), &waiter), Err(ErrorCode::OffsetOutOfRange));
+    assert_eq!(partition.as_leader().delete_records(Offset::UNKNOWN, &waiter), Ok((Offset(0), Offset(1))));
     assert!(!waiter.is_complete());
-    assert_eq!(partition.as_leader().deleted_up_to(1), Err(ErrorCode::RequestTimedOut));
-    partition.reader().fetch(&follower(1, 1));
+    assert_eq!(partition.as_leader().deleted_up_to(Offset(1)), Err(ErrorCode::RequestTimedOut));
+    partition.reader().fetch(&follower(1, Offset(1)));
     assert!(waiter.wait_at_most(Duration::from_secs(5)).await);
-    assert_eq!(partition.as_leader().deleted_up_to(1), Ok(1));
+    assert_eq!(partition.as_leader().deleted_up_to(Offset(1)), Ok(Offset(1)));
     assert_eq!(partition.reader().fetch(&read(0, -1)).error, ErrorCode::OffsetOutOfRange);
     // Another leads by the time that the wait is over.
     node.manager.apply_image(&image(1, 2, 2, (6, 1), &[1, 2]), None);
-    assert_eq!(partition.as_leader().deleted_up_to(1), Err(ErrorCode::NotLeaderOrFollower));
+    assert_eq!(partition.as_leader().deleted_up_to(Offset(1)), Err(ErrorCode::NotLeaderOrFollower));
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch};
+use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
 use ottla_link::{Clock, Grant};
 use ottla_replica::ended::NOT_TOLD_MS;
 use ottla_replica::verification::VerificationGuard;
@@ -79,22 +79,22 @@ impl Node {
             has_turn: false,
         };
         let appended = self.partition.as_leader().append_of_client(batch(epoch, sequence), &request, None);
-        appended.map(|appended| appended.base_offset).map_err(|refusal| refusal.code)
+        appended.map(|appended| appended.base_offset.0).map_err(|refusal| refusal.code)
     }
 
     fn end(&self, marker: EndMarker) -> Result<i64, ErrorCode> {
         let appended = self.partition.transactions().append_marker(marker, Clock::wall_ms());
-        appended.map(|appended| appended.base_offset).map_err(|refusal| refusal.code)
+        appended.map(|appended| appended.base_offset.0).map_err(|refusal| refusal.code)
     }
 
     /// The follower asks for what is behind this offset: it has what is before.
     fn fetched_by_2(&self, offset: i64) {
         self.partition.reader().fetch(&FetchPartition {
-            offset,
+            offset: Offset(offset),
             bytes_max: 1 << 20,
             current_leader_epoch: LeaderEpoch(5),
             last_fetched_epoch: LeaderEpoch(5),
-            log_start_offset: 0,
+            log_start_offset: Offset(0),
             isolation: Isolation::ReadUncommitted,
             replica: Some(FetchingReplica { broker_id: BrokerId(2), broker_epoch: BrokerEpoch(20) }),
             is_eligible: true,
@@ -110,7 +110,7 @@ impl Node {
             Some(Isolation::ReadCommitted),
             LeaderEpoch::UNKNOWN,
         );
-        found.unwrap().offset
+        found.unwrap().offset.0
     }
 }
 
@@ -162,7 +162,10 @@ fn an_end_of_version_2_keeps_what_is_late_out_of_the_next_transaction() {
     assert_eq!(node.end(old), Err(ErrorCode::TransactionCoordinatorFenced));
     assert_eq!(node.end(marker(2, true, true)), Ok(3));
     let known = node.partition.transactions().active_producers().unwrap();
-    assert_eq!((known.len(), known[0].producer_epoch, known[0].transaction_start_offset), (1, 2, -1));
+    assert_eq!(
+        (known.len(), known[0].producer_epoch, known[0].transaction_start_offset),
+        (1, 2, Offset::UNKNOWN)
+    );
 }
 
 /// A classic producer has one epoch for all its transactions. A marker of the last one comes late, of a coordinator that has
@@ -199,7 +202,10 @@ fn a_follower_tells_of_producers_too() {
     node.manager.apply_image(&image(1, 1, 2, (6, 1), &[1, 2]), None);
     assert!(!node.partition.is_leader());
     let known = node.partition.transactions().active_producers().unwrap();
-    assert_eq!((known.len(), known[0].producer_id, known[0].transaction_start_offset), (1, PRODUCER, 0));
+    assert_eq!(
+        (known.len(), known[0].producer_id, known[0].transaction_start_offset),
+        (1, PRODUCER, Offset(0))
+    );
 }
 
 /// The coordinator gave up waiting and sent its marker again. It is there, but if this leader is deposed now it is not: who
@@ -213,7 +219,7 @@ fn a_marker_that_is_there_already_counts_only_when_it_is_committed() {
     let refused =
         node.partition.transactions().append_marker(marker(1, true, true), Clock::wall_ms()).unwrap_err();
     let known = refused.known.unwrap();
-    assert_eq!((refused.code, known.last_offset), (ErrorCode::InvalidProducerEpoch, 1));
+    assert_eq!((refused.code, known.last_offset), (ErrorCode::InvalidProducerEpoch, Offset(1)));
     assert_eq!(node.partition.as_leader().ack_result(&known), AckState::Pending);
     node.fetched_by_2(1);
     assert_eq!(node.partition.as_leader().ack_result(&known), AckState::Pending);
@@ -255,11 +261,11 @@ fn readers_of_committed_records_are_told_when_it_is_not_known_what_was_aborted()
     assert_eq!(node.append(0, 0, Some(guard)), Ok(0));
     assert_eq!(node.end(marker(0, false, false)), Ok(1));
     let fetch = FetchPartition {
-        offset: 0,
+        offset: Offset(0),
         bytes_max: 1 << 20,
         current_leader_epoch: LeaderEpoch::UNKNOWN,
         last_fetched_epoch: LeaderEpoch::UNKNOWN,
-        log_start_offset: -1,
+        log_start_offset: Offset::UNKNOWN,
         isolation: Isolation::ReadCommitted,
         replica: None,
         is_eligible: false,
@@ -268,7 +274,7 @@ fn readers_of_committed_records_are_told_when_it_is_not_known_what_was_aborted()
         at_least_one_batch: true,
     };
     let read = node.partition.reader().fetch(&fetch);
-    assert_eq!((read.error, read.aborted), (ErrorCode::None, Some(vec![(PRODUCER, 0)])));
+    assert_eq!((read.error, read.aborted), (ErrorCode::None, Some(vec![(PRODUCER, Offset(0))])));
     let index = node.partition.log_dir().path().join(format!("{TOPIC}-0/00000000000000000000.txnindex"));
     std::fs::remove_file(&index).unwrap();
     std::fs::create_dir(&index).unwrap();
@@ -306,7 +312,7 @@ fn a_fetch_does_not_list_the_many_aborted_transactions_that_have_no_record_in_it
             bytes_max,
             current_leader_epoch: LeaderEpoch::UNKNOWN,
             last_fetched_epoch: LeaderEpoch::UNKNOWN,
-            log_start_offset: -1,
+            log_start_offset: Offset::UNKNOWN,
             isolation: Isolation::ReadCommitted,
             replica: None,
             is_eligible: false,
@@ -316,10 +322,10 @@ fn a_fetch_does_not_list_the_many_aborted_transactions_that_have_no_record_in_it
         };
         node.partition.reader().fetch(&fetch).aborted.unwrap()
     };
-    assert_eq!(aborted(90, 1, true), [(90, 90)], "a record");
-    assert_eq!(aborted(110, 1, true), [(10, 10)], "a marker");
-    assert!(aborted(90, 1, false).is_empty(), "no batch fits");
-    assert_eq!(aborted(0, 1 << 20, true).len(), 100);
+    assert_eq!(aborted(Offset(90), 1, true), [(90, Offset(90))], "a record");
+    assert_eq!(aborted(Offset(110), 1, true), [(10, Offset(10))], "a marker");
+    assert!(aborted(Offset(90), 1, false).is_empty(), "no batch fits");
+    assert_eq!(aborted(Offset(0), 1 << 20, true).len(), 100);
 }
 
 #[test]

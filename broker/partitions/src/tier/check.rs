@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_ids::Offset;
 use ottla_tier::{Agreed, Checked, Folder, TierIndex};
 use ottla_tier_store::{StoreError, Sweep, Swept};
 
@@ -92,13 +93,13 @@ impl Seen {
             return None;
         }
         let is_settled = partition.shared.grant.now().has_lease()
-            && machine.low_watermark() == tier.index.log_start_offset();
+            && machine.low_watermark() == Offset(tier.index.log_start_offset());
         let followers = machine.followers().map(|follower| follower.broker);
         let agreed = tier.agreed(machine.leader_epoch(), followers).filter(|_| is_settled);
         Some(Self {
             folder: tier.folder(partition.id()),
             index: tier.index.clone(),
-            local_start: log.log_start_offset(),
+            local_start: log.log_start_offset().0,
             agreed,
         })
     }

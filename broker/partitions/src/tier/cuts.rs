@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use ottla_ids::LeaderEpoch;
+use ottla_ids::{LeaderEpoch, Offset};
 use ottla_link::Clock;
 use ottla_link::log_limit::LogLimit;
 use ottla_tier::{SLICE_BYTES_MAX, TopicFolder};
@@ -125,7 +125,7 @@ impl Cut {
         let state = &mut *partition.lock();
         let (Some(log), Some(tier)) = (state.log.as_deref(), state.tier.as_deref_mut()) else { return false };
         let (listed, stable_offset) =
-            (tier.listed(log, now_ms), log.last_stable_offset(state.machine.high_watermark()));
+            (tier.listed(log, now_ms), log.last_stable_offset(state.machine.high_watermark()).0);
         tier.progress(state.machine.leader_epoch()).slicing.is_due(listed, stable_offset, now_ms, interval_ms)
     }
 
@@ -137,11 +137,11 @@ impl Cut {
             }
             let (log, tier) = (state.log.as_deref()?, state.tier.as_deref_mut()?);
             let (leader_epoch, listed) = (state.machine.leader_epoch(), tier.listed(log, now_ms));
-            let stable_offset = log.last_stable_offset(state.machine.high_watermark());
+            let stable_offset = log.last_stable_offset(state.machine.high_watermark()).0;
             let mut from = tier.progress(leader_epoch).slicing.stored_end_offset(listed);
             let (mut sources, mut bytes_left) = (Vec::new(), SLICE_BYTES_MAX);
             while from < stable_offset && sources.len() < SLICES_OF_PARTITION_MAX {
-                match source(partition, log, from..stable_offset, leader_epoch) {
+                match source(partition, log, Offset(from)..Offset(stable_offset), leader_epoch) {
                     Ok(Some(next)) if next.length <= bytes_left => {
                         (from, bytes_left) = (next.end_offset, bytes_left - next.length);
                         sources.push(next);

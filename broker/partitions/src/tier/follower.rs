@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_ids::{BrokerId, LeaderEpoch};
+use ottla_ids::{BrokerId, LeaderEpoch, Offset};
 use ottla_link::Clock;
 use ottla_link::log_limit::LogLimit;
 use ottla_log::Past;
@@ -110,7 +110,7 @@ pub(super) async fn adopt(store: &TierStore, asking: Vec<Asking>, answers: Vec<A
             Ok(()) => _ = on_disk(move || partition.as_tier_follower().adopt_parts(&question, &parts)).await,
             Err(StoreError::Store(_)) => return,
             // Retention may have deleted it a moment ago.
-            Err(_) if newest.object.is_below(partition.view().log_start_offset) => {}
+            Err(_) if newest.object.is_below(partition.view().log_start_offset.0) => {}
             Err(error) => {
                 static UNSEEN: LogLimit = LogLimit::of_troubles();
                 if let Some(left_out) = UNSEEN.line(&()) {
@@ -161,18 +161,18 @@ impl TierLeader<'_> {
                 .map(BrokerId)
                 .filter(|id| state.machine.followers().any(|known| known.broker == *id))
             {
-                tier.progress(leader_epoch).saved_offsets.insert(follower, question.from_offset);
+                tier.progress(leader_epoch).saved_offsets.insert(follower, Offset(question.from_offset));
             }
             let parts = tier.index.parts_from(question.from_offset).iter().take(parts_max).copied().collect();
             if !question.wants_start {
                 return Some(Answer { parts, start: None });
             }
             let skipped = tier.index.end_offset().filter(|_| tier.rules.new_replicas_skip_store);
-            let local_start_offset = skipped.unwrap_or(0).max(log.log_start_offset());
+            let local_start_offset = skipped.unwrap_or(0).max(log.log_start_offset().0);
             let log_start_offset = tier.index.log_start_offset();
-            match log.past_at(local_start_offset) {
+            match log.past_at(Offset(local_start_offset)) {
                 Ok(Past { producers, epochs }) => {
-                    let epochs = epochs.into_iter().map(|(epoch, start)| (epoch.0, start)).collect();
+                    let epochs = epochs.into_iter().map(|(epoch, start)| (epoch.0, start.0)).collect();
                     Some(Answer {
                         parts,
                         start: Some(Start { log_start_offset, local_start_offset, producers, epochs }),
@@ -218,7 +218,7 @@ impl TierFollower<'_> {
             partition: self.partition.index(),
             leader_epoch: leader_epoch.0,
             generation,
-            from_offset: if wants_start { 0 } else { progress.adopted_offset },
+            from_offset: if wants_start { 0 } else { progress.adopted_offset.0 },
             wants_start,
             saved_by: saved_by.map(i32::from),
         };
@@ -238,9 +238,10 @@ impl TierFollower<'_> {
             }
             let before = tier.index.clone();
             for part in parts {
-                tier.index.put(*part, log.end_offset());
+                tier.index.put(*part, log.end_offset().0);
             }
-            let adopted = parts.last().map_or(0, |last| last.end_offset.min(log.end_offset()));
+            let adopted =
+                parts.last().map_or(Offset::ZERO, |last| Offset(last.end_offset).min(log.end_offset()));
             tier.progress(leader_epoch).adopted_offset = adopted;
             if tier.index != before
                 && let Err(error) = tier.save(log)
@@ -262,14 +263,14 @@ impl TierFollower<'_> {
             state.followed_log(leader_epoch)?;
             let not_ready = || FollowError::Refused("the leader's tier index is not ready".to_owned());
             let Start { log_start_offset, local_start_offset, producers, epochs } = answer.start.ok_or_else(not_ready)?;
-            let epochs = epochs.into_iter().map(|(epoch, start)| (LeaderEpoch(epoch), start)).collect();
+            let epochs = epochs.into_iter().map(|(epoch, start)| (LeaderEpoch(epoch), Offset(start))).collect();
             let tier = state.tier.as_deref_mut().filter(|tier| tier.rules.generation == question.generation);
             let (log, tier) = state.log.as_deref_mut().zip(tier).ok_or_else(not_ready)?;
-            tracing::info!(topic = %self.partition.topic(), partition = self.partition.index(), own_end = log.end_offset(), local_start_offset,
+            tracing::info!(topic = %self.partition.topic(), partition = self.partition.index(), own_end = log.end_offset().0, local_start_offset,
                 "starting after the records that are in tiered storage");
             // A crash in between leaves a gap in the index, which the leader or the store fills.
-            let started = tier.clear(log_start_offset, log).and_then(|()| {
-                log.start_after(&Past { producers, epochs }, local_start_offset)?;
+            let started = tier.clear(Offset(log_start_offset), log).and_then(|()| {
+                log.start_after(&Past { producers, epochs }, Offset(local_start_offset))?;
                 for part in answer.parts {
                     tier.index.put(part, local_start_offset);
                 }
@@ -277,10 +278,10 @@ impl TierFollower<'_> {
             });
             let log_end = log.end_offset();
             self.partition.shared.log_was_cut.notify_one();
-            self.partition.step(state, Input::Truncated { log_start: log_start_offset.min(log_end), log_end }, wakes);
+            self.partition.step(state, Input::Truncated { log_start: Offset(log_start_offset).min(log_end), log_end }, wakes);
             started.map_err(|error| {
                 self.partition.broken(state, &error, wakes);
-                follower.cut_short(state, &error, 0)
+                follower.cut_short(state, &error, Offset::ZERO)
             })
         })?;
         follower.fetch_position()

@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ottla_ids::LeaderEpoch;
+use ottla_ids::{LeaderEpoch, Offset};
 use ottla_link::Clock;
 use ottla_link::log_limit::LogLimit;
 use ottla_log::{Log, LogError};
@@ -37,13 +37,13 @@ const SLICES_FRESH: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(super) enum Job {
     /// Look for the records before the local start that this index does not list.
-    Survey { index: TierIndex, local_start: i64, recovered: Option<Recovered> },
+    Survey { index: TierIndex, local_start: Offset, recovered: Option<Recovered> },
     /// In a read-only cluster: look for everything new.
     Follow(TierIndex, Told),
     /// Upload an object.
     Upload(Source),
     /// Delete the objects below an offset.
-    Delete(i64),
+    Delete(Offset),
 }
 
 /// The result of a [`Job`].
@@ -52,7 +52,7 @@ pub(super) enum Done {
     Surveyed(Vec<Part>),
     Followed(Box<Followed>),
     Uploaded(Part),
-    Deleted(i64),
+    Deleted(Offset),
 }
 
 /// How a partition's turn has ended.
@@ -156,8 +156,8 @@ pub(super) async fn carry_out(
             let is_wanted = |name: &ObjectName, until: i64| {
                 index.covered_from(name.first_offset) < name.end_offset.min(until)
             };
-            let mut found = store.list(folder, local_start).await?;
-            found.retain(|(name, _)| is_wanted(name, local_start));
+            let mut found = store.list(folder, local_start.0).await?;
+            found.retain(|(name, _)| is_wanted(name, local_start.0));
             let mut parts = store.describe(folder, found).await?;
             // Only the slices that the partition was recovered from stay until they expire (T13).
             if let Some(end) =
@@ -184,7 +184,7 @@ pub(super) async fn carry_out(
             Done::Uploaded(store.uploader().upload(folder, source).await?)
         }
         Job::Delete(offset) => {
-            store.delete_below(folder, offset).await?;
+            store.delete_below(folder, offset.0).await?;
             Done::Deleted(offset)
         }
     })
@@ -203,7 +203,7 @@ pub(super) fn with_valid_offsets(mut parts: Vec<Part>, recovered: Option<&Recove
 pub(super) fn source(
     partition: &Partition,
     log: &Log,
-    offsets: Range<i64>,
+    offsets: Range<Offset>,
     leader_epoch: LeaderEpoch,
 ) -> Result<Option<Source>, LogError> {
     let (first_offset, mut bytes_max) = (offsets.start, usize::MAX);
@@ -220,8 +220,8 @@ pub(super) fn source(
         }
         let aborted = aborted.iter().map(|one| AbortedTransaction {
             producer_id: one.producer_id,
-            first_offset: one.first_offset,
-            last_offset: one.last_offset,
+            first_offset: one.first_offset.0,
+            last_offset: one.last_offset.0,
         });
         let now_ms = Clock::steady_wall_ms();
         let segment = log.segments().summaries(now_ms).find(|segment| segment.end_offset >= end_offset);
@@ -237,8 +237,8 @@ pub(super) fn source(
             file,
             position,
             length,
-            first_offset,
-            end_offset,
+            first_offset: first_offset.0,
+            end_offset: end_offset.0,
             leader_epoch: leader_epoch.0,
             footer,
         }));
@@ -291,8 +291,9 @@ impl TierLeader<'_> {
                 .then_some(Job::Delete(low_watermark));
             match self.next_upload(log, tier, stable_offset, leader_epoch) {
                 Ok(upload) => {
-                    let job =
-                        upload.or(deletion).or_else(|| tier.index.has_gap(local_start).then(|| survey(tier)));
+                    let job = upload
+                        .or(deletion)
+                        .or_else(|| tier.index.has_gap(local_start.0).then(|| survey(tier)));
                     job.map(|job| (folder, leader_epoch, job))
                 }
                 Err(error) => {
@@ -309,15 +310,18 @@ impl TierLeader<'_> {
         &self,
         log: &Log,
         tier: &mut ReplicaTier,
-        stable_offset: i64,
+        stable_offset: Offset,
         leader_epoch: LeaderEpoch,
     ) -> Result<Option<Job>, LogError> {
         let now_ms = Clock::steady_wall_ms();
-        let (segments, first_offset) = (spans(log, now_ms), tier.index.covered_from(log.log_start_offset()));
+        let (segments, first_offset) =
+            (spans(log, now_ms), tier.index.covered_from(log.log_start_offset().0));
         let (mut from, ends) =
-            (first_offset, (stable_offset, tier.progress(leader_epoch).slicing.merge_end_offset()));
+            (first_offset, (stable_offset.0, tier.progress(leader_epoch).slicing.merge_end_offset()));
         while let Some(span) = tier.rules.next_upload(&segments, from, ends, now_ms) {
-            if let Some(source) = source(self.partition, log, first_offset..span.end_offset, leader_epoch)? {
+            if let Some(source) =
+                source(self.partition, log, Offset(first_offset)..Offset(span.end_offset), leader_epoch)?
+            {
                 return Ok(Some(Job::Upload(source)));
             }
             from = span.end_offset;
@@ -347,7 +351,7 @@ impl TierLeader<'_> {
                     false
                 }
                 Done::Uploaded(part) => {
-                    tier.index.put(part, log.end_offset());
+                    tier.index.put(part, log.end_offset().0);
                     let progress = tier.progress(leader_epoch);
                     progress.slicing.note_upload();
                     progress.has_refilled |= Some(part.first_offset) < listed_end;
@@ -360,11 +364,15 @@ impl TierLeader<'_> {
                 }
             };
             let (log_start, has_gap) =
-                (tier.index.log_start_offset(), tier.index.has_gap(log.log_start_offset()));
+                (tier.index.log_start_offset(), tier.index.has_gap(log.log_start_offset().0));
             match has_changed.then(|| tier.save(log)) {
                 None => {}
                 Some(Ok(())) => {
-                    self.partition.step(state, ottla_replica::Input::LogStartMoved { log_start }, wakes);
+                    self.partition.step(
+                        state,
+                        ottla_replica::Input::LogStartMoved { log_start: Offset(log_start) },
+                        wakes,
+                    );
                 }
                 Some(Err(error)) => self.partition.broken(state, &error, wakes),
             }
@@ -380,7 +388,7 @@ impl TierLeader<'_> {
         leader_epoch: LeaderEpoch,
         parts: Vec<Part>,
     ) -> bool {
-        let (found, local_start) = (parts.len(), log.log_start_offset());
+        let (found, local_start) = (parts.len(), log.log_start_offset().0);
         let (topic, partition) = (self.partition.topic(), self.partition.index());
         tier.index.fill(parts, local_start);
         let is_first = !std::mem::replace(&mut tier.progress(leader_epoch).is_surveyed, true);
@@ -407,7 +415,7 @@ impl TierLeader<'_> {
 impl ReplicaTier {
     /// Whether this leader still has to look in the store for records that its index lacks.
     pub(super) fn needs_survey(&mut self, log: &Log, leader_epoch: LeaderEpoch) -> bool {
-        let is_incomplete = !self.is_start_known || self.index.has_gap(log.log_start_offset());
+        let is_incomplete = !self.is_start_known || self.index.has_gap(log.log_start_offset().0);
         is_incomplete && !self.progress(leader_epoch).is_surveyed
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use ottla_ids::LeaderEpoch;
+use ottla_ids::{LeaderEpoch, Offset};
 use ottla_link::log_limit::LogLimit;
 use ottla_log::Log;
 use ottla_metadata::internal_topics::{CONSUMER_OFFSETS, SCHEMAS};
@@ -179,7 +179,7 @@ pub(super) fn schemas(partition: Arc<Partition>, part_bytes: usize) -> Option<Pa
         Some(crate::Isolation::ReadUncommitted),
         LeaderEpoch::UNKNOWN,
     );
-    let mut rest = Some(0..end.ok()?.offset);
+    let mut rest = Some(Offset::ZERO..end.ok()?.offset);
     Some(Box::new(std::iter::from_fn(move || {
         let mut offsets = rest.take()?;
         let part = schema_part(&partition, &mut offsets, part_bytes);
@@ -189,7 +189,7 @@ pub(super) fn schemas(partition: Arc<Partition>, part_bytes: usize) -> Option<Pa
 }
 
 /// Encodes the first records of `offsets`, and takes them out of it.
-fn schema_part(partition: &Partition, offsets: &mut Range<i64>, part_bytes: usize) -> Option<Vec<u8>> {
+fn schema_part(partition: &Partition, offsets: &mut Range<Offset>, part_bytes: usize) -> Option<Vec<u8>> {
     let mut part = Vec::new();
     while !offsets.is_empty() {
         let Some(slice) = partition.reader().read_own(offsets.start, SCHEMA_READ_BYTES, false).ok()? else {
@@ -201,15 +201,17 @@ fn schema_part(partition: &Partition, offsets: &mut Range<i64>, part_bytes: usiz
             let read =
                 batch.records_limited(SCHEMA_BATCH_BYTES_MAX).ok().filter(|_| !batch.header.is_control());
             for record in read.into_iter().flat_map(|read| read.with_headers_max(0)).map_while(Result::ok) {
-                let Some(key) = record.key.filter(|_| record.offset >= offsets.start) else { continue };
+                let Some(key) = record.key.filter(|_| Offset(record.offset) >= offsets.start) else {
+                    continue;
+                };
                 if part.len() >= part_bytes {
-                    offsets.start = record.offset;
+                    offsets.start = Offset(record.offset);
                     return Some(part);
                 }
                 let records = vec![SchemaRecord { key, value: record.value, timestamp_ms: record.timestamp }];
                 SchemaRecords { records }.encode(&mut part).ok()?;
             }
-            offsets.start = batch.header.next_offset();
+            offsets.start = Offset(batch.header.next_offset());
         }
     }
     offsets.start = offsets.end;
@@ -231,13 +233,14 @@ impl ReplicaTier {
         } else {
             log.latest_epoch().unwrap_or(LeaderEpoch(0))
         };
-        let epochs: Vec<_> = log.epoch_starts().into_iter().map(|(epoch, start)| (epoch.0, start)).collect();
+        let epochs: Vec<_> =
+            log.epoch_starts().into_iter().map(|(epoch, start)| (epoch.0, start.0)).collect();
         let history = History {
             epochs: &epochs,
             leader_epoch: leader_epoch.0,
             // A follower's log can end before its leader's epoch begins.
-            end_offset: if machine.is_leader() { log.end_offset() } else { i64::MAX },
-            stored_end_offset: (!self.index.has_gap(log.log_start_offset())).then_some(stored_end_offset),
+            end_offset: if machine.is_leader() { log.end_offset().0 } else { i64::MAX },
+            stored_end_offset: (!self.index.has_gap(log.log_start_offset().0)).then_some(stored_end_offset),
         };
         Some(ReplicaNote {
             topic_id: Bytes::copy_from_slice(id.topic_id.as_bytes()),
@@ -245,7 +248,7 @@ impl ReplicaTier {
             partition: id.index,
             leader_epoch: leader_epoch.0,
             log_start_offset: self.index.log_start_offset(),
-            low_watermark: if machine.is_leader() { machine.low_watermark().max(0) } else { 0 },
+            low_watermark: if machine.is_leader() { machine.low_watermark().0.max(0) } else { 0 },
             listed_end_offset: self.index.covered_from(0),
             stored_end_offset,
             lineage: history.lineage(&self.index),

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use ottla_ids::Offset;
 use ottla_link::log_limit::LogLimit;
 use ottla_link::{Clock, ControllerClient, SubmitError};
 use ottla_metadata::image::MetadataImage;
@@ -207,14 +208,14 @@ impl TierLeader<'_> {
         let leader_epoch = state.machine.leader_epoch();
         let (Some(log), Some(tier)) = (state.log.as_deref_mut(), state.tier.as_deref_mut()) else { return };
         let mut move_log = || {
-            if extent.end_offset > log.end_offset() {
+            if extent.end_offset > log.end_offset().0 {
                 let mut past = log.past_at(log.end_offset())?;
-                past.epochs = vec![(leader_epoch, extent.end_offset)];
-                log.start_after(&past, extent.end_offset)?;
+                past.epochs = vec![(leader_epoch, Offset(extent.end_offset))];
+                log.start_after(&past, Offset(extent.end_offset))?;
             }
             tier.index =
                 TierIndex::new(tier.rules.generation, extent.start_offset.max(tier.index.log_start_offset()));
-            tier.index.fill(parts.clone(), log.end_offset());
+            tier.index.fill(parts.clone(), log.end_offset().0);
             tier.is_start_known = true;
             tier.save(log)
         };
@@ -228,7 +229,7 @@ impl TierLeader<'_> {
         for input in [
             Input::Appended { log_end },
             Input::Synced { synced_end: log_end },
-            Input::LogStartMoved { log_start },
+            Input::LogStartMoved { log_start: Offset(log_start) },
         ] {
             self.partition.step(state, input, wakes);
         }

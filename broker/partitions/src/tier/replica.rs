@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use ottla_ids::{BrokerId, LeaderEpoch};
+use ottla_ids::{BrokerId, LeaderEpoch, Offset};
 use ottla_link::Clock;
 use ottla_log::{Log, LogError, TierFile};
 use ottla_proto::tier::{Recovered, ReplicaNote};
@@ -36,15 +36,15 @@ pub(super) struct Progress {
     /// Follower: the leader has confirmed that this log is a beginning of its own.
     pub(super) is_reconciled: bool,
     /// Follower: it has the leader's parts up to this offset.
-    pub(super) adopted_offset: i64,
+    pub(super) adopted_offset: Offset,
     /// Leader: it has looked in the store for what its index lacks.
     pub(super) is_surveyed: bool,
     /// Leader: it has deleted the objects below this offset.
-    pub(super) deleted_offset: i64,
+    pub(super) deleted_offset: Offset,
     /// Leader: its uploads of the open segment.
     pub(super) slicing: Slicing,
     /// Leader: up to where each follower has saved this index.
-    pub(super) saved_offsets: BTreeMap<BrokerId, i64>,
+    pub(super) saved_offsets: BTreeMap<BrokerId, Offset>,
     /// Leader: it has changed parts that followers had taken over. They will not ask for those again.
     pub(super) has_refilled: bool,
     /// Leader in a read-only cluster: the last note that it has acted on, and the next.
@@ -67,9 +67,9 @@ pub(super) struct Told {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TierView {
     /// The first offset on disk.
-    pub local_start_offset: i64,
+    pub local_start_offset: Offset,
     /// The last offset in the store; -1 if there is none.
-    pub tiered_offset: i64,
+    pub tiered_offset: Offset,
     /// Bytes of the log that are in the store.
     pub tiered_bytes: u64,
     /// Closed segments that are not in the store yet.
@@ -77,20 +77,20 @@ pub struct TierView {
     /// Their bytes.
     pub lag_bytes: u64,
     /// The last offset that a recovery would find; -1 if there is none. Only the leader knows of slices.
-    pub stored_offset: i64,
+    pub stored_offset: Offset,
     /// For how long, at most, stable records have been in no object; 0 if the topic has no upload interval.
     pub unstored_ms: i64,
 }
 
 /// The first offset of the whole log, in the store or on disk.
-pub(crate) fn log_start(log: &Log, tier: Option<&ReplicaTier>) -> i64 {
-    tier.map_or_else(|| log.log_start_offset(), |tier| tier.index.log_start_offset())
+pub(crate) fn log_start(log: &Log, tier: Option<&ReplicaTier>) -> Offset {
+    tier.map_or_else(|| log.log_start_offset(), |tier| Offset(tier.index.log_start_offset()))
 }
 
 pub(super) fn spans(log: &Log, now_ms: i64) -> Vec<Span> {
     let spans = log.segments().summaries(now_ms).map(|segment| Span {
-        first_offset: segment.base_offset,
-        end_offset: segment.end_offset,
+        first_offset: segment.base_offset.0,
+        end_offset: segment.end_offset.0,
         bytes: segment.size_bytes,
         newest_ms: segment.newest_ms,
     });
@@ -120,13 +120,13 @@ impl ReplicaTier {
         let recovered = recovered.filter(|recovered| recovered.generation == rules.generation);
         // If this fails, the log refuses all further work.
         if let Some(end_offset) =
-            recovered.map(|recovered| recovered.end_offset).filter(|end| *end > log.end_offset())
+            recovered.map(|recovered| Offset(recovered.end_offset)).filter(|end| *end > log.end_offset())
             && let Err(error) = log.truncate_fully_and_start_at(end_offset)
         {
             tracing::error!(%error, "cannot start the log of a recovered partition");
         }
         let mut tier = Self::read(log, rules, recovered.unwrap_or(&Recovered::default()));
-        if tier.index.covered_from(log.log_start_offset()) < log.end_offset() {
+        if tier.index.covered_from(log.log_start_offset().0) < log.end_offset().0 {
             tier.whole_ms = Listed::whole_ms_at_start(tier.whole_ms, rules.upload_interval_ms);
         }
         Some(tier)
@@ -152,13 +152,13 @@ impl ReplicaTier {
         });
         let Some(index) = found.filter(|index| index.generation() == rules.generation) else {
             let index = TierIndex::new(rules.generation, recovered.start_offset);
-            return Self::new(rules, index, log.log_start_offset() == recovered.end_offset);
+            return Self::new(rules, index, log.log_start_offset() == Offset(recovered.end_offset));
         };
         let mut tier = Self::new(rules, index, true);
         // A power failure may have taken the end of the log, and the checkpoint may be older than the index.
         let fitted = tier.truncate_to(log.end_offset(), log);
         if let Err(error) =
-            fitted.and_then(|()| log.increment_log_start_offset(tier.index.log_start_offset()))
+            fitted.and_then(|()| log.increment_log_start_offset(Offset(tier.index.log_start_offset())))
         {
             tracing::warn!(%error, "cannot fit the tier index to its log yet");
         }
@@ -167,8 +167,8 @@ impl ReplicaTier {
 
     /// How far the index is. Call this regularly, also on followers: the next leader must know how long its records have waited.
     pub(super) fn listed(&mut self, log: &Log, now_ms: i64) -> Listed {
-        let end_offset = self.index.covered_from(log.log_start_offset());
-        if end_offset >= log.end_offset() {
+        let end_offset = self.index.covered_from(log.log_start_offset().0);
+        if end_offset >= log.end_offset().0 {
             self.whole_ms = self.whole_ms.max(now_ms);
         }
         Listed { end_offset, whole_ms: self.whole_ms }
@@ -183,7 +183,7 @@ impl ReplicaTier {
         let own = (self.is_start_known && !self.is_unsaved).then(|| self.index.covered_from(0))?;
         let progress = Some(self.progress(leader_epoch)).filter(|progress| !progress.has_refilled)?;
         let end_offset = followers
-            .try_fold(own, |least, follower| Some(least.min(*progress.saved_offsets.get(&follower)?)))?;
+            .try_fold(own, |least, follower| Some(least.min(progress.saved_offsets.get(&follower)?.0)))?;
         Some(Agreed { leader_epoch: leader_epoch.0, end_offset })
     }
 
@@ -225,18 +225,18 @@ impl ReplicaTier {
     }
 
     /// Moves the start of the whole log forward.
-    pub(crate) fn start_at(&mut self, offset: i64, log: &mut Log) -> Result<(), LogError> {
-        if offset <= self.index.log_start_offset() {
+    pub(crate) fn start_at(&mut self, offset: Offset, log: &mut Log) -> Result<(), LogError> {
+        if offset <= Offset(self.index.log_start_offset()) {
             return Ok(());
         }
-        self.index.start_at(offset.min(log.end_offset()));
+        self.index.start_at(offset.min(log.end_offset()).0);
         self.is_start_known = true;
         self.save(log)?;
-        log.forget_epochs_before(self.index.log_start_offset())
+        log.forget_epochs_before(Offset(self.index.log_start_offset()))
     }
 
     /// Cuts the log, and the index with it. After an unclean election, the offset can be among the records in the store.
-    pub(crate) fn truncate_log(&mut self, log: &mut Log, offset: i64) -> Result<(), LogError> {
+    pub(crate) fn truncate_log(&mut self, log: &mut Log, offset: Offset) -> Result<(), LogError> {
         if offset > log.log_start_offset() {
             log.truncate_to(offset)?;
         } else {
@@ -247,18 +247,18 @@ impl ReplicaTier {
     }
 
     /// Forgets the parts from an offset on. Call this before other records get their offsets.
-    fn truncate_to(&mut self, offset: i64, log: &Log) -> Result<(), LogError> {
+    fn truncate_to(&mut self, offset: Offset, log: &Log) -> Result<(), LogError> {
         self.progress.adopted_offset = self.progress.adopted_offset.min(offset);
-        if self.index.end_offset().unwrap_or(0).max(self.index.log_start_offset()) <= offset {
+        if self.index.end_offset().unwrap_or(0).max(self.index.log_start_offset()) <= offset.0 {
             return Ok(());
         }
-        self.index.truncate_to(offset);
+        self.index.truncate_to(offset.0);
         self.save(log)
     }
 
     /// Forgets all parts: the replica starts again, and its history may not be the leader's.
-    pub(crate) fn clear(&mut self, log_start_offset: i64, log: &Log) -> Result<(), LogError> {
-        self.index = TierIndex::new(self.rules.generation, log_start_offset);
+    pub(crate) fn clear(&mut self, log_start_offset: Offset, log: &Log) -> Result<(), LogError> {
+        self.index = TierIndex::new(self.rules.generation, log_start_offset.0);
         (self.is_start_known, self.progress) = (true, Progress::default());
         self.save(log)
     }
@@ -280,11 +280,11 @@ impl ReplicaTier {
                 Some(TierFile::remove_all(log.directory()))
             }
             (_, Some(rules)) => {
-                let index = TierIndex::new(rules.generation, log.log_start_offset());
+                let index = TierIndex::new(rules.generation, log.log_start_offset().0);
                 let tier = tier.insert(Self::new(rules, index, true));
                 // The next upload or retention check writes it: all metadata would wait here for the syncs of thousands of replicas. After
                 // a restart before that, it is as if tiered storage had been turned on while this broker was down.
-                tier.is_unsaved = log.log_start_offset() > 0;
+                tier.is_unsaved = log.log_start_offset() > Offset::ZERO;
                 Some(Ok(()))
             }
         }
@@ -296,8 +296,8 @@ impl ReplicaTier {
         log: &mut Log,
         machine: &PartitionMachine,
         now_ms: i64,
-    ) -> Result<Option<i64>, LogError> {
-        let high_watermark = machine.high_watermark();
+    ) -> Result<Option<Offset>, LogError> {
+        let high_watermark = machine.high_watermark().0;
         let mut segments = spans(log, now_ms);
         if self.rules.must_roll(&segments, high_watermark, now_ms) {
             log.roll()?;
@@ -306,14 +306,16 @@ impl ReplicaTier {
         if self.is_unsaved {
             self.save(log)?;
         }
-        let offsets = (log.log_start_offset(), high_watermark);
+        let offsets = (log.log_start_offset().0, high_watermark);
         let local_start = self.rules.local_start(&self.index, &segments, offsets, now_ms);
-        log.increment_log_start_offset(if self.is_unsaved {
+        log.increment_log_start_offset(Offset(if self.is_unsaved {
             self.index.log_start_offset()
         } else {
             local_start
-        })?;
-        Ok(machine.is_leader().then(|| self.rules.log_start(&self.index, &segments, high_watermark, now_ms)))
+        }))?;
+        Ok(machine
+            .is_leader()
+            .then(|| Offset(self.rules.log_start(&self.index, &segments, high_watermark, now_ms))))
     }
 
     pub(crate) fn view(&mut self, log: &Log, machine: &PartitionMachine) -> TierView {
@@ -327,15 +329,19 @@ impl ReplicaTier {
         waiting.retain(|segment| segment.end_offset > uploaded && segment.bytes > 0);
         TierView {
             local_start_offset: log.log_start_offset(),
-            tiered_offset: index.end_offset().map_or(-1, |end| end - 1),
+            tiered_offset: index.end_offset().map_or(Offset::UNKNOWN, |end| Offset(end - 1)),
             tiered_bytes: index.parts().iter().map(ottla_tier::Part::bytes).sum(),
             lag_segments: waiting.len(),
             lag_bytes: waiting.iter().map(|segment| segment.bytes).sum(),
-            stored_offset: if stored_end > index.log_start_offset() { stored_end - 1 } else { -1 },
+            stored_offset: if stored_end > index.log_start_offset() {
+                Offset(stored_end - 1)
+            } else {
+                Offset::UNKNOWN
+            },
             unstored_ms: self
                 .rules
                 .upload_interval_ms
-                .map_or(0, |_| slicing.unstored_ms(listed, stable_offset, now_ms)),
+                .map_or(0, |_| slicing.unstored_ms(listed, stable_offset.0, now_ms)),
         }
     }
 }

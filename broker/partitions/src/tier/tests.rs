@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch};
+use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
 use ottla_link::{Clock, Grant};
 use ottla_metadata::image::{LogIndex, MetadataImage};
 use ottla_proto::metadata::metadata_record::Record;
@@ -43,11 +43,11 @@ struct Pair {
 
 fn fetch(offset: i64) -> FetchPartition {
     FetchPartition {
-        offset,
+        offset: Offset(offset),
         bytes_max: 1 << 20,
         current_leader_epoch: LeaderEpoch::UNKNOWN,
         last_fetched_epoch: LeaderEpoch::UNKNOWN,
-        log_start_offset: -1,
+        log_start_offset: Offset::UNKNOWN,
         isolation: Isolation::ReadUncommitted,
         replica: None,
         is_eligible: false,
@@ -132,7 +132,7 @@ impl Pair {
     }
 
     fn local_start(&self, at: usize) -> i64 {
-        self.replica(at).tier_view().unwrap().local_start_offset
+        self.replica(at).tier_view().unwrap().local_start_offset.0
     }
 
     /// Each value names its leader epoch.
@@ -160,7 +160,7 @@ impl Pair {
             }),
             last_fetched_epoch: position.last_fetched_epoch,
             log_start_offset: position.log_start_offset,
-            ..fetch(position.offset)
+            ..fetch(position.offset.0)
         });
         let next = match (answer.error, answer.diverging) {
             (ErrorCode::None, Some((epoch, end_offset))) => follower
@@ -232,7 +232,7 @@ impl Pair {
         let (replica, mut values) = (self.replica(at), Vec::new());
         let mut offset = replica.view().log_start_offset;
         while offset < replica.high_watermark() {
-            let result = replica.reader().fetch(&fetch(offset));
+            let result = replica.reader().fetch(&fetch(offset.0));
             if result.error != ErrorCode::None {
                 return Err(result.error);
             }
@@ -246,9 +246,9 @@ impl Pair {
                 Batches::new(slice.to_bytes().unwrap()).flat_map(|batch| batch.unwrap().records().unwrap())
             {
                 let record = record.unwrap();
-                assert_eq!(record.offset, offset);
+                assert_eq!(record.offset, offset.0);
                 values.extend(record.value);
-                offset += 1;
+                offset = offset.next();
             }
         }
         Ok(values)
@@ -261,7 +261,7 @@ impl Pair {
         cuts::round(manager, store, Clock::steady_wall_ms() + self.cuts * 86_400_000).await;
         self.lead().await;
         let note = notes::replica_notes(manager).replicas.pop();
-        note.is_some_and(|note| note.stored_end_offset == self.replica(self.leader).high_watermark())
+        note.is_some_and(|note| note.stored_end_offset == self.replica(self.leader).high_watermark().0)
     }
 
     /// Like the sweep, it may fail.
@@ -376,7 +376,7 @@ async fn objects_stay_until_every_replica_has_moved_its_log_start() {
     let pair = Pair::new();
     pair.produce(10);
     pair.settle().await;
-    pair.replica(0).as_leader().delete_records(7, &Waiter::new(1)).unwrap();
+    pair.replica(0).as_leader().delete_records(Offset(7), &Waiter::new(1)).unwrap();
     pair.lead().await;
     assert_eq!(pair.objects(), 3);
     pair.settle().await;
@@ -395,7 +395,7 @@ async fn without_the_store_new_records_are_served_and_the_log_start_stays() {
     assert_eq!(pair.lead().await, Turn::StoreIsDown);
     pair.settle().await;
     assert_eq!(pair.read(0).await, Err(ErrorCode::KafkaStorageError));
-    assert_eq!((pair.replica(1).view().log_start_offset, pair.local_start(1)), (0, 9));
+    assert_eq!((pair.replica(1).view().log_start_offset, pair.local_start(1)), (Offset(0), 9));
     assert!(pair.replica(1).reader().fetch(&fetch(9)).slice.is_some());
     std::fs::rename(&gone, &store).unwrap();
     pair.settle().await;
@@ -422,7 +422,7 @@ async fn a_lost_index_comes_back_from_the_store_and_nothing_is_deleted_meanwhile
     assert_eq!(earliest(&pair), Err(ErrorCode::OffsetNotAvailable));
     assert_eq!(pair.read(0).await, Err(ErrorCode::KafkaStorageError));
     pair.settle().await;
-    assert_eq!((earliest(&pair), pair.objects()), (Ok(0), 3));
+    assert_eq!((earliest(&pair), pair.objects()), (Ok(Offset(0)), 3));
     assert_eq!((pair.read(0).await, pair.read(1).await), (Ok(written.clone()), Ok(written)));
 }
 
@@ -431,19 +431,19 @@ async fn a_store_that_shows_too_little_does_not_move_the_log_start_of_a_lost_ind
     let mut pair = Pair::new();
     let written = pair.produce(10);
     pair.settle().await;
-    pair.replica(0).as_leader().delete_records(1, &Waiter::new(1)).unwrap();
+    pair.replica(0).as_leader().delete_records(Offset(1), &Waiter::new(1)).unwrap();
     pair.settle().await;
     let topic = pair.directory.path().join(format!("store/{}", pair.replica(0).topic_id().simple()));
     let hidden = pair.directory.path().join("hidden");
     std::fs::rename(&topic, &hidden).unwrap();
     pair.restart(0, "store", |replica| std::fs::remove_file(replica.join("tier-index")).unwrap());
     pair.settle().await;
-    assert_eq!(pair.replica(0).view().log_start_offset, 1);
+    assert_eq!(pair.replica(0).view().log_start_offset, Offset(1));
     assert_eq!(pair.read(0).await, Err(ErrorCode::KafkaStorageError));
     // The same leader notices that the objects are back.
     std::fs::rename(&hidden, &topic).unwrap();
     pair.settle().await;
-    assert_eq!((pair.replica(0).view().log_start_offset, pair.objects()), (1, 3));
+    assert_eq!((pair.replica(0).view().log_start_offset, pair.objects()), (Offset(1), 3));
     assert!(pair.read(0).await.unwrap().ends_with(&written[1..]));
 }
 
@@ -459,14 +459,14 @@ async fn a_new_replica_knows_the_producers_whose_records_are_only_in_the_store()
             pair.replica(pair.leader).as_leader().append(builder.finish().unwrap(), 1, Clock::wall_ms());
         appended.unwrap().base_offset
     };
-    assert_eq!(send(&pair), 0);
+    assert_eq!(send(&pair), Offset(0));
     pair.produce(50);
     pair.lead().await;
     pair.retain();
     pair.replicate();
     assert!(pair.local_start(1) > 45);
     pair.elect(1);
-    assert_eq!((send(&pair), pair.read(1).await.unwrap().len()), (0, 51));
+    assert_eq!((send(&pair), pair.read(1).await.unwrap().len()), (Offset(0), 51));
 }
 
 /// Elections come at any moment, so most are unclean. Uploads end late, after other elections too.
@@ -509,12 +509,12 @@ async fn whatever_happens_the_leader_serves_its_own_history_and_its_follower_the
                 18 => pair.restart(dice.random_range(0..2), "store", drop),
                 _ => {
                     let replica = pair.replica(leader);
-                    let before = dice.random_range(0..=replica.high_watermark() / 3);
-                    replica.as_leader().delete_records(before, &Waiter::new(1)).unwrap();
+                    let before = dice.random_range(0..=replica.high_watermark().0 / 3);
+                    replica.as_leader().delete_records(Offset(before), &Waiter::new(1)).unwrap();
                 }
             }
             if step % 10 == 9 {
-                let start = usize::try_from(pair.replica(pair.leader).view().log_start_offset).unwrap();
+                let start = usize::try_from(pair.replica(pair.leader).view().log_start_offset.0).unwrap();
                 let expected = histories[pair.leader][start..].to_vec();
                 assert_eq!(pair.read(pair.leader).await, Ok(expected), "seed {seed}, step {step}");
             }
@@ -554,7 +554,7 @@ async fn whatever_happens_a_recovery_finds_the_history_of_the_last_leader() {
                     pair.write_note(leader).await;
                     let mut found = pair.recovered_values().await;
                     // Until the leader writes, discarded records can follow. They contradict nothing.
-                    found.retain(|offset, _| wrote || *offset < pair.replica(leader).high_watermark());
+                    found.retain(|offset, _| wrote || *offset < pair.replica(leader).high_watermark().0);
                     let expected: BTreeMap<_, _> = (0..).zip(histories[leader].iter().cloned()).collect();
                     assert!(found == expected, "seed {seed}, step {step}: {:?}", pair.extent().await);
                 }
@@ -614,7 +614,7 @@ async fn whatever_happens_a_recovery_finds_every_record_that_was_once_in_the_sto
             }
             let leader = pair.replica(pair.leader);
             match action {
-                0..3 if pair.cut().await => stored_end = leader.high_watermark(),
+                0..3 if pair.cut().await => stored_end = leader.high_watermark().0,
                 0..3 => {}
                 3 => _ = pair.lead().await,
                 4..7 => pair.write_note(at).await,
@@ -645,25 +645,25 @@ async fn whatever_happens_a_recovery_finds_every_record_that_was_once_in_the_sto
                 }
                 22 => pair.restart(at, "store", drop),
                 _ => {
-                    let before = dice.random_range(0..=leader.high_watermark() / 2);
-                    leader.as_leader().delete_records(before, &Waiter::new(1)).unwrap();
+                    let before = dice.random_range(0..=leader.high_watermark().0 / 2);
+                    leader.as_leader().delete_records(Offset(before), &Waiter::new(1)).unwrap();
                 }
             }
             if store_fails {
                 std::fs::rename(&gone, &store).unwrap();
             }
             let (extent, start) = (pair.extent().await, pair.replica(pair.leader).view().log_start_offset);
-            let is_whole = extent.start_offset <= start
+            let is_whole = extent.start_offset <= start.0
                 && extent.end_offset >= stored_end
-                && extent.missing.iter().all(|range| range.end <= start);
+                && extent.missing.iter().all(|range| range.end <= start.0);
             assert!(
-                is_whole || stored_end <= start,
+                is_whole || stored_end <= start.0,
                 "seed {seed}, step {step}: {extent:?} for {start}..{stored_end}"
             );
         }
         pair.settle().await;
         for at in 0..2 {
-            let start = usize::try_from(pair.replica(at).view().log_start_offset).unwrap();
+            let start = usize::try_from(pair.replica(at).view().log_start_offset.0).unwrap();
             assert_eq!(pair.read(at).await, Ok(written[start..].to_vec()), "seed {seed}");
         }
     }
@@ -678,9 +678,9 @@ async fn turning_tiered_storage_on_leaves_the_files_to_the_retention_check() {
     pair.brokers = vec![pair.open(0, "store")];
     pair.brokers[0].manager.apply_image(&image(1, 1, 1, (0, 0), &[1]), None);
     pair.produce(3);
-    pair.replica(0).as_leader().delete_records(2, &Waiter::new(1)).unwrap();
+    pair.replica(0).as_leader().delete_records(Offset(2), &Waiter::new(1)).unwrap();
     pair.elect(0);
-    assert_eq!((pair.replica(0).view().log_start_offset, index.exists()), (2, false));
+    assert_eq!((pair.replica(0).view().log_start_offset, index.exists()), (Offset(2), false));
     pair.replica(0).maintenance().enforce_retention(Clock::steady_wall_ms());
     assert!(index.exists());
 }

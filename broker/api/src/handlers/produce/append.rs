@@ -291,9 +291,9 @@ impl Append {
         self.acks.expect(place, replica, appended);
         PartitionResponse {
             index,
-            base_offset: appended.base_offset,
+            base_offset: appended.base_offset.0,
             log_append_time_ms: appended.log_append_time_ms,
-            log_start_offset: appended.log_start_offset,
+            log_start_offset: appended.log_start_offset.0,
             ..Default::default()
         }
     }

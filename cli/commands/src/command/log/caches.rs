@@ -207,8 +207,8 @@ pub(super) fn snapshot(path: &Path, problems: &mut Vec<String>) -> Vec<Entry> {
         producer_id,
         epoch: producer.epoch,
         last_sequence: producer.batches.back().map_or(-1, |batch| batch.last_sequence),
-        last_offset: producer.batches.back().map_or(-1, |batch| batch.last_offset),
-        transaction_start: producer.transaction_start,
+        last_offset: producer.batches.back().map_or(-1, |batch| batch.last_offset.0),
+        transaction_start: producer.transaction_start.map(i64::from),
     };
     state.producers().map(entry).collect()
 }
