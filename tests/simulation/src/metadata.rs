@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
 use ottla_metadata::decide::{
     self, RegistrationDecision, Situation, default_features, elect_leaderless, rebalance_preferred,
 };
-use ottla_metadata::image::{
-    BrokerEpoch, BrokerId, LogIndex, MetadataDelta, MetadataImage, PartitionImage, TopicId,
-};
+use ottla_metadata::image::{LogIndex, MetadataDelta, MetadataImage, PartitionImage, TopicId};
 use ottla_metadata::internal_topics::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use ottla_proto::controller as proto;
 use ottla_proto::controller::command::Command;
@@ -54,9 +53,9 @@ pub struct Proposal {
     /// All members, with the broker epochs that the leader saw.
     pub isr: Vec<IsrMember>,
     /// Of the state that it changes.
-    pub leader_epoch: i32,
+    pub leader_epoch: LeaderEpoch,
     /// Of the state that it changes.
-    pub partition_epoch: i32,
+    pub partition_epoch: PartitionEpoch,
 }
 
 impl Controller {
@@ -192,18 +191,18 @@ impl Controller {
     pub fn alter(&self, image: &MetadataImage, proposal: &Proposal) -> (Vec<MetadataRecord>, IsrAnswer) {
         let Some(topic) = topic_id(image) else { return (Vec::new(), IsrAnswer::Unknown) };
         let isr = proposal.isr.iter().map(|member| proto::IsrMember {
-            broker_id: member.broker,
-            broker_epoch: if member.broker == proposal.broker {
+            broker_id: member.broker.0,
+            broker_epoch: if member.broker.0 == proposal.broker {
                 proposal.broker_epoch
             } else {
-                member.broker_epoch
+                member.broker_epoch.0
             },
         });
         let partition = proto::PartitionAlteration {
             topic_id: Bytes::copy_from_slice(topic.0.as_bytes()),
             partition: proposal.partition,
-            leader_epoch: proposal.leader_epoch,
-            partition_epoch: proposal.partition_epoch,
+            leader_epoch: proposal.leader_epoch.0,
+            partition_epoch: proposal.partition_epoch.0,
             isr: isr.collect(),
             recovering: false,
         };
@@ -249,9 +248,9 @@ impl Controller {
 /// As `broker/partitions/src/replication/isr_updates.rs` reads it.
 fn answer_of(altered: &proto::AlteredPartition) -> IsrAnswer {
     let state = altered.state.as_ref().map(|state| IsrState {
-        leader_epoch: state.leader_epoch,
-        partition_epoch: state.partition_epoch,
-        isr: state.isr.clone(),
+        leader_epoch: LeaderEpoch(state.leader_epoch),
+        partition_epoch: PartitionEpoch(state.partition_epoch),
+        isr: state.isr.iter().copied().map(BrokerId).collect(),
     });
     let code = ErrorCode::from_code(i16::try_from(altered.error_code).unwrap_or(-1));
     match (code, state) {
@@ -329,11 +328,11 @@ pub fn is_eligible(image: &MetadataImage, broker: i32, epoch: i64) -> bool {
 pub fn role(image: &MetadataImage, index: i32) -> Option<Role> {
     let partition = partition(image, index)?;
     Some(Role {
-        leader: partition.leader.map_or(-1, |leader| leader.0),
-        leader_epoch: partition.leader_epoch.0,
-        partition_epoch: partition.partition_epoch.0,
-        replicas: partition.replicas.iter().map(|id| id.0).collect(),
-        isr: partition.isr.iter().map(|id| id.0).collect(),
-        unfenced: image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id.0).collect(),
+        leader: partition.leader.unwrap_or(BrokerId::NONE),
+        leader_epoch: partition.leader_epoch,
+        partition_epoch: partition.partition_epoch,
+        replicas: partition.replicas.clone(),
+        isr: partition.isr.clone(),
+        unfenced: image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id).collect(),
     })
 }

@@ -3,6 +3,7 @@
 //! That code is short and copied from `broker/partitions/src/partition`, without locks and bytes: `leader.rs` (append, acknowledge),
 //! `read.rs` (a follower's fetch), `follower.rs` (how the follower handles the answer).
 
+use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch};
 use ottla_replica::follower::{EpochEnd, truncation_offset};
 use ottla_replica::{
     AckState, Assignment, Effect, Effects, Input, MachineOptions, Now, PartitionMachine, Rivals,
@@ -63,25 +64,25 @@ pub struct Replica<P> {
 /// What the image says of a partition.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Role {
-    /// The leader; -1: none.
-    pub leader: i32,
+    /// The leader, or [`BrokerId::NONE`].
+    pub leader: BrokerId,
     /// See the image.
-    pub leader_epoch: i32,
+    pub leader_epoch: LeaderEpoch,
     /// See the image.
-    pub partition_epoch: i32,
+    pub partition_epoch: PartitionEpoch,
     /// All replicas.
-    pub replicas: Vec<i32>,
+    pub replicas: Vec<BrokerId>,
     /// The ISR.
-    pub isr: Vec<i32>,
+    pub isr: Vec<BrokerId>,
     /// Brokers that are not fenced.
-    pub unfenced: Vec<i32>,
+    pub unfenced: Vec<BrokerId>,
 }
 
 impl<P: Clone> Replica<P> {
     /// A process has opened its log; `high_watermark` is the checkpointed one.
     pub fn open(broker: i32, options: MachineOptions, log: ReplicaLog<P>, high_watermark: i64) -> Self {
         let high_watermark = high_watermark.clamp(log.start(), log.end());
-        let machine = PartitionMachine::new(broker, options, high_watermark);
+        let machine = PartitionMachine::new(BrokerId(broker), options, Offset(high_watermark));
         Self { broker, machine, log, following: None }
     }
 
@@ -93,13 +94,13 @@ impl<P: Clone> Replica<P> {
         for effect in effects {
             match effect {
                 Effect::BecameLeader { leader_epoch, start_offset } => {
-                    self.log.assign_epoch(leader_epoch, start_offset);
+                    self.log.assign_epoch(leader_epoch.0, start_offset.0);
                     out.push(effect);
                 }
                 Effect::Follow { leader, leader_epoch } => {
-                    self.following = (leader >= 0).then_some((leader, leader_epoch));
+                    self.following = leader.is_known().then_some((leader.0, leader_epoch.0));
                     if fault == Fault::CutAtWatermark {
-                        self.log.truncate_to(self.machine.high_watermark());
+                        self.log.truncate_to(self.machine.high_watermark().0);
                         self.truncated(now, out);
                     }
                     out.push(effect);
@@ -111,13 +112,13 @@ impl<P: Clone> Replica<P> {
     }
 
     fn truncated(&mut self, now: Now, out: &mut Effects) {
-        let (log_start, log_end) = (self.log.start(), self.log.end());
+        let (log_start, log_end) = (Offset(self.log.start()), Offset(self.log.end()));
         self.step(now, Input::Truncated { log_start, log_end }, Fault::None, out);
     }
 
     /// The image gives it a role. `lease_ms`: how long a lease is; 0: leaders are replaced only when theirs is over.
     pub fn assign(&mut self, now: Now, role: &Role, lease_ms: u64, fault: Fault, out: &mut Effects) {
-        let others = role.unfenced.iter().copied().filter(|id| *id != self.broker).collect();
+        let others = role.unfenced.iter().copied().filter(|id| id.0 != self.broker).collect();
         let lease_ms = if fault == Fault::NoHandover { 0 } else { lease_ms };
         let assignment = Assignment {
             leader: role.leader,
@@ -125,9 +126,9 @@ impl<P: Clone> Replica<P> {
             partition_epoch: role.partition_epoch,
             replicas: role.replicas.clone(),
             isr: role.isr.clone(),
-            log_start: self.log.start(),
-            log_end: self.log.end(),
-            synced_end: self.log.synced_end(),
+            log_start: Offset(self.log.start()),
+            log_end: Offset(self.log.end()),
+            synced_end: Offset(self.log.synced_end()),
             rivals: Rivals { brokers: others, lease_ms },
         };
         self.step(now, Input::Assigned(assignment), fault, out);
@@ -141,28 +142,28 @@ impl<P: Clone> Replica<P> {
 
     /// Appends as the leader; gives the offset.
     pub fn append(&mut self, now: Now, payload: P, fault: Fault, out: &mut Effects) -> i64 {
-        let offset = self.log.append(self.machine.leader_epoch(), payload);
-        let log_end = self.log.end();
+        let offset = self.log.append(self.machine.leader_epoch().0, payload);
+        let log_end = Offset(self.log.end());
         self.step(now, Input::Appended { log_end }, fault, out);
         offset
     }
 
     /// The disk has what was appended.
     pub fn synced(&mut self, now: Now, end: i64, fault: Fault, out: &mut Effects) {
-        let synced_end = self.log.synced_to(end);
+        let synced_end = Offset(self.log.synced_to(end));
         self.step(now, Input::Synced { synced_end }, fault, out);
     }
 
     /// Where an append stands.
     pub fn ack_state(&self, now: Now, leader_epoch: i32, offset: i64, fault: Fault) -> AckState {
         let now = if fault == Fault::NoLease { Now { lease_until_ms: u64::MAX, ..now } } else { now };
-        self.machine.ack_state(now, leader_epoch, offset)
+        self.machine.ack_state(now, LeaderEpoch(leader_epoch), Offset(offset))
     }
 
     /// What the fetcher asks; none: it follows nobody.
     pub fn fetch_request(&self, broker_epoch: i64) -> Option<(i32, FetchRequest)> {
         let (leader, leader_epoch) = self.following?;
-        if !self.machine.is_follower() || self.machine.leader_epoch() != leader_epoch {
+        if !self.machine.is_follower() || self.machine.leader_epoch().0 != leader_epoch {
             return None;
         }
         let request = FetchRequest {
@@ -186,8 +187,8 @@ impl<P: Clone> Replica<P> {
         fault: Fault,
         out: &mut Effects,
     ) -> FetchAnswer<P> {
-        let is_same_epoch = request.leader_epoch == self.machine.leader_epoch();
-        let is_known = self.machine.is_leader() && self.machine.is_replica(request.broker);
+        let is_same_epoch = request.leader_epoch == self.machine.leader_epoch().0;
+        let is_known = self.machine.is_leader() && self.machine.is_replica(BrokerId(request.broker));
         if !is_known || !(is_same_epoch || fault == Fault::NoEpochCheck) {
             return FetchAnswer::Refused;
         }
@@ -205,16 +206,16 @@ impl<P: Clone> Replica<P> {
         }
         let fetch_offset = if fault == Fault::CountsWhatIsSent { log_end } else { request.offset };
         let input = Input::FollowerFetched {
-            broker: request.broker,
-            broker_epoch: request.broker_epoch,
-            fetch_offset,
-            log_start: request.log_start,
+            broker: BrokerId(request.broker),
+            broker_epoch: BrokerEpoch(request.broker_epoch),
+            fetch_offset: Offset(fetch_offset),
+            log_start: Offset(request.log_start),
             eligible,
         };
         self.step(now, input, fault, out);
         FetchAnswer::Records {
             entries: self.log.slice(request.offset, request.offset.saturating_add(count_max)).to_vec(),
-            high_watermark: self.machine.high_watermark(),
+            high_watermark: self.machine.high_watermark().0,
             log_start: self.log.start(),
         }
     }
@@ -229,17 +230,17 @@ impl<P: Clone> Replica<P> {
         fault: Fault,
         out: &mut Effects,
     ) -> bool {
-        if !self.machine.is_follower() || self.machine.leader_epoch() != leader_epoch {
+        if !self.machine.is_follower() || self.machine.leader_epoch().0 != leader_epoch {
             return false;
         }
         match answer {
             FetchAnswer::Refused => false,
             FetchAnswer::Diverging(epoch, end_offset) => {
-                let diverging = EpochEnd { epoch: *epoch, end_offset: *end_offset };
-                let own = self.log.end_of_epoch(*epoch);
-                let own = own.map(|(epoch, end_offset)| EpochEnd { epoch, end_offset });
-                let bounds = (self.log.start(), self.log.end());
-                self.log.truncate_to(truncation_offset(diverging, own, bounds));
+                let typed = |(epoch, end)| EpochEnd { epoch: LeaderEpoch(epoch), end_offset: Offset(end) };
+                let diverging = typed((*epoch, *end_offset));
+                let own = self.log.end_of_epoch(*epoch).map(typed);
+                let bounds = (Offset(self.log.start()), Offset(self.log.end()));
+                self.log.truncate_to(truncation_offset(diverging, own, bounds).0);
                 self.truncated(now, out);
                 true
             }
@@ -253,11 +254,15 @@ impl<P: Clone> Replica<P> {
                     return false;
                 }
                 let log_end = self.log.end();
-                let high_watermark = *high_watermark;
-                self.step(now, Input::LeaderAnswered { leader_epoch, high_watermark, log_end }, fault, out);
+                let input = Input::LeaderAnswered {
+                    leader_epoch: LeaderEpoch(leader_epoch),
+                    high_watermark: Offset(*high_watermark),
+                    log_end: Offset(log_end),
+                };
+                self.step(now, input, fault, out);
                 if *log_start <= log_end && *log_start > self.log.start() {
                     self.log.delete_before(*log_start);
-                    self.step(now, Input::LogStartMoved { log_start: *log_start }, fault, out);
+                    self.step(now, Input::LogStartMoved { log_start: Offset(*log_start) }, fault, out);
                 }
                 !entries.is_empty()
             }
@@ -266,8 +271,8 @@ impl<P: Clone> Replica<P> {
 
     /// What a leader says is the end, to who asks for the latest offset; none: it does not know yet (KIP-207).
     pub fn latest_offset(&self) -> Option<i64> {
-        let start = self.machine.leader_epoch_start_offset()?;
-        let high_watermark = self.machine.high_watermark();
+        let start = self.machine.leader_epoch_start_offset()?.0;
+        let high_watermark = self.machine.high_watermark().0;
         (start <= high_watermark).then_some(high_watermark)
     }
 }

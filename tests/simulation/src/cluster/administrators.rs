@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use ottla_ids::Offset;
 use ottla_link::Clock;
 use ottla_log::directory;
 use ottla_metadata::image::MetadataImage;
@@ -102,14 +103,14 @@ struct Held {
     /// Since this image, its broker has had it without a break.
     since: i64,
     /// The highest high watermark that it has had since.
-    committed_end: i64,
+    committed_end: Offset,
 }
 
 /// What the leaders of a partition have done with it.
 #[derive(Debug, Default, Clone, Copy)]
 struct Written {
-    end: i64,
-    deleted_before: i64,
+    end: Offset,
+    deleted_before: Offset,
 }
 
 /// See the module.
@@ -174,7 +175,7 @@ impl Administrators {
         for replica in replicas.iter().filter(|replica| replica.is_leader()) {
             let written = self.written.entry(replica.id()).or_default();
             if self.random.chance(150)
-                && let Ok((_, start)) = replica.as_leader().delete_records(-1, &Waiter::new(1))
+                && let Ok((_, start)) = replica.as_leader().delete_records(Offset::UNKNOWN, &Waiter::new(1))
             {
                 written.deleted_before = written.deleted_before.max(start);
             }
@@ -229,7 +230,7 @@ impl Administrators {
             for replica in given {
                 self.held.entry(replica).or_insert_with(|| {
                     self.replicas += 1;
-                    Held { since: image.index().0, committed_end: 0 }
+                    Held { since: image.index().0, committed_end: Offset::ZERO }
                 });
             }
         }

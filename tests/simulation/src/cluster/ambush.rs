@@ -271,8 +271,7 @@ impl AmbushState {
             Until::SettledOn(who) => {
                 let view = broker(who).replica(self.partition).map(|replica| replica.view());
                 leads(who)
-                    && view
-                        .is_some_and(|view| view.is_leader && view.leader_epoch == partition.leader_epoch.0)
+                    && view.is_some_and(|view| view.is_leader && view.leader_epoch == partition.leader_epoch)
             }
             Until::Awake(who) => broker(who).paused_until_us <= cluster.now_us(),
             Until::ProposalCaught | Until::FetchCaught | Until::MarkerCaught => caught.is_some(),
@@ -300,7 +299,7 @@ impl AmbushState {
 }
 
 pub(super) fn end_of(host: &Host, partition: i32) -> i64 {
-    host.replica(partition).map_or(i64::MAX, |replica| replica.view().log_end_offset)
+    host.replica(partition).map_or(i64::MAX, |replica| replica.view().log_end_offset.0)
 }
 
 /// Whether a producer has a transaction open in a partition, with this epoch.
@@ -310,6 +309,6 @@ fn is_open(host: &Host, (partition, producer_id, epoch): (i32, i64, i16)) -> boo
         .and_then(|replica| replica.transactions().active_producers().ok())
         .unwrap_or_default();
     producers.iter().any(|it| {
-        (it.producer_id, it.producer_epoch) == (producer_id, epoch) && it.transaction_start_offset >= 0
+        (it.producer_id, it.producer_epoch) == (producer_id, epoch) && it.transaction_start_offset.is_known()
     })
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_ids::{LeaderEpoch, Offset};
 use ottla_metadata::image::MetadataImage;
 
 use super::batch::Batch;
@@ -22,7 +23,7 @@ struct Seen {
     /// At the high watermark.
     reader: LogReader,
     /// As the leader: the epoch, and the last stable offset.
-    stable: (i32, i64),
+    stable: (LeaderEpoch, Offset),
 }
 
 /// Remembers what has been committed, and the first rule that was broken.
@@ -115,14 +116,14 @@ impl Judge {
             return Err(format!("partition {index} is offline on broker {id}"));
         }
         let seen = self.seen.entry((id, index)).or_default();
-        if seen.incarnation != host.incarnation || view.high_watermark < seen.reader.next_offset {
+        if seen.incarnation != host.incarnation || view.high_watermark.0 < seen.reader.next_offset {
             *seen = Seen { incarnation: host.incarnation, ..Seen::default() };
         }
         let committed = &mut self.committed[index.unsigned_abs() as usize];
         if view.is_leader {
             let is_latest =
-                || metadata::partition(image, index).is_some_and(|it| it.leader_epoch.0 == view.leader_epoch);
-            if view.log_end_offset < committed.len() as i64 && is_latest() {
+                || metadata::partition(image, index).is_some_and(|it| it.leader_epoch == view.leader_epoch);
+            if view.log_end_offset.0 < committed.len() as i64 && is_latest() {
                 let (end, count) = (view.log_end_offset, committed.len());
                 return Err(format!(
                     "I39: broker {id} leads partition {index} with {end} of {count} committed records"
@@ -138,12 +139,12 @@ impl Judge {
             }
         }
         let from = seen.reader.next_offset;
-        if from == view.high_watermark {
+        if from == view.high_watermark.0 {
             return Ok(());
         }
-        let entries = seen.reader.read(&host.directory_of(index), view.high_watermark);
-        if seen.reader.next_offset != view.high_watermark {
-            let (end, high_watermark) = (seen.reader.next_offset, view.high_watermark);
+        let entries = seen.reader.read(&host.directory_of(index), view.high_watermark.0);
+        if seen.reader.next_offset != view.high_watermark.0 {
+            let (end, high_watermark) = (seen.reader.next_offset, view.high_watermark.0);
             return Err(format!(
                 "I41: broker {id} has a watermark of {high_watermark} in partition {index}, but its files end at {end}"
             ));

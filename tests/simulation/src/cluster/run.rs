@@ -265,8 +265,9 @@ impl Cluster {
             }
             for id in &partition.replicas {
                 let view = self.brokers[at(id.0)].replica(index).map(|replica| replica.view());
-                let offsets =
-                    view.map(|view| [view.last_stable_offset, view.high_watermark, view.log_end_offset]);
+                let offsets = view.map(|view| {
+                    [view.last_stable_offset, view.high_watermark, view.log_end_offset].map(i64::from)
+                });
                 if offsets != Some([*end; 3]) {
                     return Some(format!(
                         "partition {index} is committed to {end}, but broker {id} has the stable offset, watermark and end {offsets:?}"

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use ottla_ids::BrokerId;
 use ottla_metadata::image::MetadataImage;
 use ottla_partitions::ReplicaOptions;
 
@@ -64,7 +65,7 @@ pub(super) fn settings_of(
         high_watermark_checkpoint_ms: 1_500,
         recovery_point_checkpoint_ms: if plan.administrators { 3_000 } else { 60_000 },
         delete_delay_ms: 2_000,
-        ..ReplicaOptions::new(id, log_dirs)
+        ..ReplicaOptions::new(BrokerId(id), log_dirs)
     };
     replica.cleaner.enable = false;
     let of_topic = |name| {

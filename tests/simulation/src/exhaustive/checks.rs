@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 
+use ottla_ids::LeaderEpoch;
 use ottla_metadata::image::MetadataImage;
 use ottla_replica::AckState;
 
@@ -21,7 +22,7 @@ pub(super) struct Checker {
     /// What has been below a high watermark, from offset 0 on.
     committed: Vec<u8>,
     /// By leader epoch: the highest end that the leader told who asked for it.
-    told: BTreeMap<i32, i64>,
+    told: BTreeMap<LeaderEpoch, i64>,
     /// Whether it is a fault that a fenced broker acts as a leader (I44).
     pub(super) leases_count: bool,
     /// `flush.messages=1`: what counts is on disk.
@@ -99,7 +100,7 @@ impl Checker {
             if !broker.is_running {
                 continue;
             }
-            let high_watermark = broker.replica.machine.high_watermark();
+            let high_watermark = broker.replica.machine.high_watermark().0;
             if high_watermark > broker.replica.log.end() {
                 return Err(format!("broker {id}: the watermark {high_watermark} is beyond the log"));
             }
@@ -193,7 +194,7 @@ impl Checker {
             }
             epochs.push(machine.leader_epoch());
             let is_current = latest.leader.is_some_and(|leader| leader.0 == id)
-                && latest.leader_epoch.0 == machine.leader_epoch();
+                && latest.leader_epoch == machine.leader_epoch();
             if is_current && !broker.replica.holds(&self.committed) {
                 return Err(format!(
                     "I39: broker {id} leads in epoch {} and lacks some of {:?}: {:?}",
@@ -239,7 +240,7 @@ impl Checker {
             if log.slice(0, log.end()) != leader.log.slice(0, end) {
                 return Err(format!("I42: broker {id} has {log:?}, its leader {:?}", leader.log));
             }
-            if replica.machine.high_watermark() != end {
+            if replica.machine.high_watermark().0 != end {
                 let high_watermark = replica.machine.high_watermark();
                 return Err(format!("broker {id} has a watermark of {high_watermark} of {end}"));
             }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_ids::{LeaderEpoch, PartitionEpoch};
 use ottla_metadata::image::MetadataImage;
 use ottla_proto::metadata::MetadataRecord;
 use ottla_replica::{Effects, Input, IsrAnswer};
@@ -193,7 +194,7 @@ impl World {
             Event::CleanStop(id) => {
                 self.budget.clean_stops -= 1;
                 let epoch = self.brokers[at(*id)].epoch;
-                let high_watermark = self.brokers[at(*id)].replica.machine.high_watermark();
+                let high_watermark = self.brokers[at(*id)].replica.machine.high_watermark().0;
                 self.stop(*id, high_watermark);
                 self.broker(*id).marker = epoch;
             }
@@ -217,7 +218,7 @@ impl World {
         self.next_value += 1;
         let broker = self.broker(id);
         let mut out = Effects::new();
-        let epoch = broker.replica.machine.leader_epoch();
+        let epoch = broker.replica.machine.leader_epoch().0;
         let offset = broker.replica.append(now, value, fault, &mut out);
         broker.waiting.push((offset, epoch, value));
         self.execute(id, out);
@@ -261,7 +262,7 @@ impl World {
                 if self.fault == Fault::NoPartitionEpoch
                     && let Some(partition) = metadata::partition(self.latest(), 0)
                 {
-                    proposal.partition_epoch = partition.partition_epoch.0;
+                    proposal.partition_epoch = partition.partition_epoch;
                 }
                 let (records, answer) = self.controller.alter(self.latest(), &proposal);
                 self.commit(&records);
@@ -280,7 +281,7 @@ impl World {
         }
     }
 
-    fn answer_proposal(&mut self, id: i32, epochs: (i32, i32), answer: IsrAnswer) {
+    fn answer_proposal(&mut self, id: i32, epochs: (LeaderEpoch, PartitionEpoch), answer: IsrAnswer) {
         let (now, fault) = (self.now(id), self.fault);
         let mut out = Effects::new();
         let broker = self.broker(id);

@@ -3,6 +3,7 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
+use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch};
 use ottla_metadata::image::MetadataImage;
 use ottla_replica::{Effect, Effects, IsrAnswer, IsrState, MachineOptions, Now};
 
@@ -150,14 +151,14 @@ pub(super) enum Message {
     /// `is_awaited`: the leader still waits for the answer.
     Propose { proposal: Proposal, is_awaited: bool },
     /// `Accepted` and the like are kept by their words: the machine's type is not hashable.
-    Proposed { to: i32, leader_epoch: i32, partition_epoch: i32, answer: Answer },
+    Proposed { to: i32, leader_epoch: LeaderEpoch, partition_epoch: PartitionEpoch, answer: Answer },
 }
 
 /// [`IsrAnswer`], to be hashed.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) enum Answer {
-    Accepted(i32, i32, Vec<i32>),
-    Outdated(Option<(i32, i32, Vec<i32>)>),
+    Accepted(LeaderEpoch, PartitionEpoch, Vec<BrokerId>),
+    Outdated(Option<(LeaderEpoch, PartitionEpoch, Vec<BrokerId>)>),
     Ineligible,
     Unknown,
 }
@@ -307,11 +308,11 @@ impl World {
         let mut out = Effects::new();
         let followers = broker.replica.machine.followers();
         let outside: Vec<i32> =
-            followers.filter(|follower| !follower.in_isr).map(|follower| follower.broker).collect();
+            followers.filter(|follower| !follower.in_isr).map(|follower| follower.broker.0).collect();
         for follower in outside {
             let input = ottla_replica::Input::BrokerChanged {
-                broker: follower,
-                broker_epoch: metadata::broker_epoch(&image, follower),
+                broker: BrokerId(follower),
+                broker_epoch: BrokerEpoch(metadata::broker_epoch(&image, follower)),
                 eligible: metadata::is_eligible(&image, follower, -1),
             };
             broker.replica.step(now, input, fault, &mut out);
@@ -326,7 +327,7 @@ impl World {
             let Effect::ProposeIsr { mut isr, leader_epoch, partition_epoch } = effect else { continue };
             if self.fault == Fault::NoBrokerEpoch {
                 for member in &mut isr {
-                    member.broker_epoch = -1;
+                    member.broker_epoch = BrokerEpoch::UNKNOWN;
                 }
             }
             if self.fault == Fault::NoController {
@@ -345,8 +346,8 @@ impl World {
     fn answer_itself(
         &mut self,
         id: i32,
-        leader_epoch: i32,
-        partition_epoch: i32,
+        leader_epoch: LeaderEpoch,
+        partition_epoch: PartitionEpoch,
         isr: &[ottla_replica::IsrMember],
     ) {
         let (now, fault) = (self.now(id), self.fault);

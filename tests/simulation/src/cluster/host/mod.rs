@@ -121,7 +121,7 @@ pub(super) struct Host {
 impl Host {
     /// A machine on which no process runs yet.
     pub(super) fn new(settings: Settings) -> Self {
-        let id = settings.replica.broker_id;
+        let id = settings.replica.broker_id.0;
         Self {
             id,
             stage: Stage::Down,
@@ -185,7 +185,7 @@ impl Host {
         let checkpoint = read_checkpoint(&self.directory_of(partition).with_file_name(RECOVERY_POINTS))
             .unwrap_or_default();
         let recovery_point =
-            checkpoint.get(&(topic.to_owned(), index)).map_or(0, |offset| offset.unsigned_abs());
+            checkpoint.get(&(topic.to_owned(), index)).map_or(0, |offset| offset.0.unsigned_abs());
         (self.log_of(partition).len() as u64).saturating_sub(recovery_point)
     }
 
@@ -271,7 +271,7 @@ impl Host {
     pub(super) fn register(&self) {
         let Stage::Registering(directories) = &self.stage else { return };
         let is_believed = self.settings.fault == Fault::AlwaysClean;
-        let marker = if is_believed { self.last_epoch } else { directories.previous_broker_epoch() };
+        let marker = if is_believed { self.last_epoch } else { directories.previous_broker_epoch().0 };
         let register =
             Message::Register { incarnation: self.incarnation, marker, directories: directories.ids() };
         self.ports.lock().send_to_controller(register);

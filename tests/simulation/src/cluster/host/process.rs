@@ -136,7 +136,7 @@ impl Process {
 /// Nothing listens, and the simulation keeps the session, so their settings have no effect.
 fn options(settings: &Settings) -> BrokerOptions {
     BrokerOptions {
-        node_id: settings.replica.broker_id,
+        node_id: settings.replica.broker_id.0,
         rack: None,
         listeners: Vec::new(),
         advertised_listeners: Vec::new(),

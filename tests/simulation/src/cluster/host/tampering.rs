@@ -93,7 +93,7 @@ pub(super) fn cut_at_watermarks(replicas: &ReplicaManager, before: &MetadataImag
     for replica in replicas.partitions() {
         let view = replica.view();
         let known = before.partition(replica.topic_id().into(), replica.index());
-        if known.is_none_or(|known| known.leader_epoch.0 != view.leader_epoch)
+        if known.is_none_or(|known| known.leader_epoch != view.leader_epoch)
             && let Ok(position) = replica.as_follower(view.leader_epoch).fetch_position()
         {
             let end = EpochEnd { epoch: position.last_fetched_epoch, end_offset: view.high_watermark };
