@@ -11,10 +11,9 @@
 )]
 
 use std::ffi::{c_char, c_int, c_uint, c_void};
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::mem::ManuallyDrop;
 use std::os::fd::FromRawFd;
-use std::os::unix::fs::MetadataExt;
 
 use libc::{AT_FDCWD, syscall};
 use ottla_simulation::cluster::system;
@@ -49,19 +48,19 @@ unsafe extern "C" fn getrandom(buffer: *mut c_void, length: usize, flags: c_uint
     unsafe { syscall(libc::SYS_getrandom, buffer, length, flags) as isize }
 }
 
-/// The inode and the length of an open file.
-unsafe fn describe(file: c_int) -> Option<(u64, u64)> {
+/// The metadata of an open file.
+unsafe fn describe(file: c_int) -> Option<Metadata> {
     // SAFETY: the caller has the file open, and it is not closed here.
     let file = ManuallyDrop::new(unsafe { File::from_raw_fd(file) });
-    file.metadata().ok().map(|found| (found.ino(), found.len()))
+    file.metadata().ok()
 }
 
 /// No real disk has to wait: no simulated file is needed after its run.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn fdatasync(file: c_int) -> c_int {
     // SAFETY: the caller has the file open.
-    if let Some((inode, length)) = unsafe { describe(file) } {
-        system::note_sync(inode, length);
+    if let Some(found) = unsafe { describe(file) } {
+        system::note_sync(&found, found.len());
     }
     0
 }
@@ -75,8 +74,8 @@ unsafe extern "C" fn fsync(file: c_int) -> c_int {
 #[unsafe(no_mangle)]
 unsafe extern "C" fn ftruncate64(file: c_int, length: i64) -> c_int {
     // SAFETY: the caller has the file open.
-    if let Some((inode, _)) = unsafe { describe(file) } {
-        system::note_cut(inode, length.unsigned_abs());
+    if let Some(found) = unsafe { describe(file) } {
+        system::note_cut(&found, length.unsigned_abs());
     }
     // SAFETY: the caller's arguments.
     unsafe { syscall(libc::SYS_ftruncate, file, length) as c_int }

@@ -4,6 +4,7 @@
 mod c_library;
 mod trace;
 
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Instant;
 
@@ -16,6 +17,7 @@ const USAGE: &str = "usage: ottla-simulation [--fault NAME] ...
   --explore STATES          every order of events, so many states of each scenario and behind each history's beginning
   --seeds COUNT [--from N] [--family NAME]  simulated clusters with faults, one a seed; without a name of all families
   --seed N [--family NAME] [--trace] [--history] [--json]  one of them again; with what happens, its history or its outcome
+           [--folder PATH]  where its brokers have their disks
   --faults                  which rule that is switched off is noticed how fast
 families: plain, transactions, disks, groups, administrators, copies, reuse, outages, clients, properties, recovery,
   restart, and the ambushes deposed, overslept, relapse, echo, wiped, latefetch, latemarker, handover, farewell, undecided,
@@ -81,7 +83,8 @@ fn run_seed(family: Family, seed: u64, arguments: &Arguments) -> bool {
     if arguments.has("--trace") {
         tracing::subscriber::set_global_default(trace::Trace).expect("nothing else shows log lines");
     }
-    let outcome = cluster::run(family, seed, arguments.fault(), arguments.has("--trace"));
+    let folder = arguments.text("--folder").map(Path::new);
+    let outcome = cluster::run(family, seed, arguments.fault(), arguments.has("--trace"), folder);
     if arguments.has("--history") {
         for event in &outcome.history {
             println!("{}", serde_json::to_string(event).unwrap_or_default());

@@ -41,11 +41,16 @@ fn run(family: Family, seed: u64) -> Outcome {
     outcome
 }
 
-/// The problem of the first seed that notices a fault.
+/// The problem of the first seed that notices a fault. That seed must be clean without the fault.
 fn notice(fault: Fault, family: Family) -> String {
-    let found = (0..SEEDS_TO_NOTICE).find_map(|seed| Some((seed, run_with(family, seed, fault).problem?)));
-    let (seed, problem) = found.unwrap_or_else(|| panic!("{fault:?} is not noticed in {}", family.name()));
+    let mut outcomes = (0..SEEDS_TO_NOTICE).map(|seed| run_with(family, seed, fault));
+    let found = outcomes.find_map(|outcome| Some((outcome.seed, outcome.events, outcome.problem?)));
+    let (seed, events, problem) =
+        found.unwrap_or_else(|| panic!("{fault:?} is not noticed in {}", family.name()));
+    // A run that crashes or hangs reports no events, and says nothing about the checks.
+    assert!(events > 0, "{fault:?}, {} seed {seed}: {problem}", family.name());
     println!("{fault:?}, {} seed {seed}: {problem:.200}", family.name());
+    run(family, seed);
     problem
 }
 
@@ -216,34 +221,21 @@ fn a_seed_gives_the_same_run_again() {
     }
 }
 
-// The next seeds once showed faults. They keep their sizes, settings and kinds of fault, but their timing follows the brokers' code.
-
-/// The check of reported watermarks was wrong when several images were applied at once: a leader that the second one replaced
-/// looked like a follower with its own watermark.
+/// These seeds showed faults in an earlier simulation. They keep their sizes, settings and kinds of fault, but their timing follows the
+/// brokers' code, so they do not replay those incidents and do not guard against them.
 #[test]
-fn seed_2148_a_leader_that_is_replaced_in_the_same_step() {
+fn plain_seeds_that_once_failed_are_clean() {
     run(Family::Plain, 2148);
-}
-
-/// All processes were killed before the one that had lost data was registered again: two unclean ends at once, which is more
-/// than is promised, and is not to be done.
-#[test]
-fn seed_9911_no_second_unclean_end_before_the_first_is_repaired() {
     run(Family::Plain, 9911);
 }
 
-/// A coordinator sent a marker again that the leader had already; the leader's refusal was taken for the end of the transaction,
-/// and the leader was deposed before the marker was committed.
+/// The same holds for these. They once showed `RefusesEarly` and `LoadsUncommitted`; `rules_of_few_moments_are_missed_too` names the
+/// tests that guard those rules.
 #[test]
-fn seeds_847_and_848_a_marker_that_is_there_and_not_committed() {
-    run(Family::Transactions, 847);
-    run(Family::Transactions, 848);
-}
-
-/// A coordinator answered on the strength of a record that it had loaded and that was lost when it was deposed in turn.
-#[test]
-fn seed_3212_what_a_coordinator_loads_is_not_committed() {
-    run(Family::Transactions, 3212);
+fn seeds_of_transactions_that_once_failed_are_clean() {
+    for seed in [847, 848, 3212] {
+        run(Family::Transactions, seed);
+    }
 }
 
 #[test]

@@ -134,6 +134,18 @@ fn replicas_of(host: &Host) -> Vec<Arc<Partition>> {
     all
 }
 
+/// The number in all records of a topic. It tells them from those of an earlier topic with the same name.
+fn mark_of(id: PartitionId) -> u64 {
+    id.topic_id.as_u64_pair().1
+}
+
+/// Whether the files of a replica have records that were written to another topic.
+fn has_foreign_records(replica: &Partition) -> bool {
+    let name = directory::partition_directory_name(replica.topic(), replica.index());
+    let records = disk::records_in(&replica.log_dir().path().join(name));
+    records.iter().any(|record| record.number != mark_of(replica.id()))
+}
+
 /// Where an administrator keeps copies of a broker's replicas.
 fn backups_of(host: &Host) -> PathBuf {
     host.settings.disk.with_extension("backups")
@@ -184,7 +196,7 @@ impl Administrators {
                 producer_epoch: -1,
                 sequence: -1,
                 writer: 0,
-                number: 0,
+                number: mark_of(replica.id()),
                 kind: Kind::Plain,
             };
             if let Ok(appended) = replica.as_leader().append(batch.encode(), 1, Clock::wall_ms()) {
@@ -247,10 +259,14 @@ impl Administrators {
             self.held.iter_mut().filter(|(key, held)| key.0 == host.id && held.since <= applied)
         {
             let written = self.written.get(id).copied().unwrap_or_default();
-            let view = manager.by_id(*id).map(|replica| replica.view());
+            let replica = manager.by_id(*id);
+            let view = replica.as_ref().map(|replica| replica.view());
             let problem = match view.filter(|view| !view.is_offline) {
                 None => "it is not served".to_owned(),
-                Some(view) if view.log_end_offset > written.end => {
+                Some(view)
+                    if view.log_end_offset > written.end
+                        || replica.as_deref().is_some_and(has_foreign_records) =>
+                {
                     "it has records of an earlier topic of its name".to_owned()
                 }
                 Some(view) if view.log_start_offset > written.deleted_before => {
@@ -272,12 +288,15 @@ impl Administrators {
                 host.id, id.topic_id, id.index
             ));
         }
+        // A replica that is not served must be gone, and so must a second copy of one that is.
         for found in
             host.settings.replica.log_dirs.iter().flat_map(|path| directory::scan(path).unwrap_or_default())
         {
             if matches!(found.kind, directory::Kind::Partition)
                 && let Ok(Some(topic_id)) = directory::read_topic_id(&found.path)
-                && manager.by_id(PartitionId { topic_id, index: found.partition }).is_none()
+                && manager
+                    .by_id(PartitionId { topic_id, index: found.partition })
+                    .is_none_or(|served| found.path.parent() != Some(served.log_dir().path()))
             {
                 return Err(format!("I36: broker {}: {} is left", host.id, found.path.display()));
             }

@@ -116,8 +116,10 @@ impl Judge {
             return Err(format!("partition {index} is offline on broker {id}"));
         }
         let seen = self.seen.entry((id, index)).or_default();
-        if seen.incarnation != host.incarnation || view.high_watermark.0 < seen.reader.next_offset {
+        if seen.incarnation != host.incarnation {
             *seen = Seen { incarnation: host.incarnation, ..Seen::default() };
+        } else if view.high_watermark.0 < seen.reader.next_offset {
+            seen.reader = LogReader::default();
         }
         let committed = &mut self.committed[index.unsigned_abs() as usize];
         if view.is_leader {

@@ -1,12 +1,15 @@
 //! One run from its start to its report: a time with faults, the repair, and the checks when the cluster has become quiet.
 
+use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::Path;
-use std::process::Command;
+use std::process::{Child, Command, ExitStatus};
+use std::time::{Duration, Instant};
 
 use ottla_link::simulation;
 use ottla_verify::{Checker, Header, Invariant, Report, State, Topic, VERSION, Verdict};
 use serde::{Deserialize, Serialize};
+use tempfile::TempDir;
 
 use super::ambush::AmbushState;
 use super::host::{Host, Seams};
@@ -25,9 +28,11 @@ const EVENTS_MAX: u64 = 1_000_000;
 const LOOK_US: u64 = 500_000;
 /// After so many looks at a cluster that is at rest, its high watermarks are in the checkpoints.
 const LOOKS_BEFORE_RESTART: u32 = 6;
+/// In real time. A seed that takes longer hangs.
+const TIME_LIMIT: Duration = Duration::from_secs(600);
 
 /// What became of a run.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Outcome {
     /// Of the run.
     pub seed: u64,
@@ -76,20 +81,62 @@ pub struct Outcome {
     pub history: Vec<ottla_verify::Event>,
 }
 
-/// Runs a seed in a process of its own. `binary` is `ottla-simulation`.
+/// Runs a seed in a process of its own. `binary` is `ottla-simulation`. If that crashes or hangs, the outcome only has the problem.
 pub fn run_apart(binary: &Path, family: Family, seed: u64, fault: Fault) -> Outcome {
+    // A process that is killed cannot remove its files.
+    let folder = new_folder(None);
+    let create = |name: &str| File::create(folder.path().join(name)).expect("cannot create a file");
+    let read = |name: &str| fs::read(folder.path().join(name)).expect("cannot read a file");
     let arguments =
         ["--json", "--family", &family.name(), "--seed", &seed.to_string(), "--fault", &format!("{fault:?}")];
-    let output = Command::new(binary).args(arguments).output().expect("cannot start the simulation");
-    let errors = String::from_utf8_lossy(&output.stderr);
-    serde_json::from_slice(&output.stdout)
-        .unwrap_or_else(|_| panic!("{arguments:?} ended with {}: {errors}", output.status))
+    let mut command = Command::new(binary);
+    command
+        .args(arguments)
+        .arg("--folder")
+        .arg(folder.path())
+        .stdout(create("stdout"))
+        .stderr(create("stderr"));
+    let status = wait_or_kill(command.spawn().expect("cannot start the simulation"));
+    serde_json::from_slice(&read("stdout")).unwrap_or_else(|_| {
+        let end = match status {
+            Some(status) => format!("ended with {status}"),
+            None => format!("was killed after {} s", TIME_LIMIT.as_secs()),
+        };
+        let problem = format!("the simulation {end}: {}", String::from_utf8_lossy(&read("stderr")));
+        Outcome {
+            seed,
+            problem: Some(problem),
+            replay: Plan::of(family, seed).replay(),
+            ..Outcome::default()
+        }
+    })
 }
 
-/// Runs a seed of a family; with `trace` it tells what happens on standard error. This takes the whole process over, see [`system`].
-pub fn run(family: Family, seed: u64, fault: Fault, trace: bool) -> Outcome {
-    let disks =
-        tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("cannot create a folder");
+/// `None`: it has reached the time limit.
+fn wait_or_kill(mut child: Child) -> Option<ExitStatus> {
+    let began = Instant::now();
+    while began.elapsed() < TIME_LIMIT {
+        if let Some(status) = child.try_wait().expect("cannot wait for the simulation") {
+            return Some(status);
+        }
+        std::thread::sleep(Duration::from_millis(2));
+    }
+    child.kill().and_then(|()| child.wait()).expect("cannot end the simulation");
+    None
+}
+
+/// Without a parent, it is in memory if possible.
+fn new_folder(parent: Option<&Path>) -> TempDir {
+    let prefix = "ottla-simulation-";
+    TempDir::with_prefix_in(prefix, parent.unwrap_or(Path::new("/dev/shm")))
+        .or_else(|_| TempDir::with_prefix(prefix))
+        .expect("cannot create a folder")
+}
+
+/// Runs a seed of a family; with `trace` it tells what happens on standard error. The brokers' disks lie below `folder`, if there is one.
+/// This takes the whole process over, see [`system`].
+pub fn run(family: Family, seed: u64, fault: Fault, trace: bool, folder: Option<&Path>) -> Outcome {
+    let disks = new_folder(folder);
     // With relative paths, no broker sees the folder's random name.
     std::env::set_current_dir(&disks).expect("cannot enter the folder");
     let seams = Box::leak(Box::new(Seams { broken_rule: fault.broken_rule() }));
@@ -148,6 +195,8 @@ impl Run {
             next_look_us = now_us + LOOK_US;
             match cluster.unrest() {
                 None if looks_left == 0 => {
+                    let compared = cluster.compare_logs();
+                    cluster.judge.note(compared);
                     return (1..=cluster.plan.brokers).for_each(|id| cluster.check_replicas(id));
                 }
                 None => {
@@ -244,7 +293,26 @@ impl Run {
 }
 
 impl Cluster {
-    /// What is not yet as it should be at rest. The judge has compared all records below the high watermarks.
+    /// I50: at rest, every replica has exactly what was committed. The judge reads each record only once, and would miss a later change.
+    fn compare_logs(&self) -> Result<(), String> {
+        for (index, committed) in (0..).zip(&self.judge.committed) {
+            let Some(partition) = metadata::partition(self.quorum.latest(), index) else { continue };
+            for id in &partition.replicas {
+                let log = self.brokers[at(id.0)].log_of(index);
+                if log != *committed {
+                    let offset =
+                        log.iter().zip(committed).take_while(|(found, known)| found == known).count();
+                    let (found, known) = (log.get(offset), committed.get(offset));
+                    return Err(format!(
+                        "I50: offset {offset} of partition {index} was committed as {known:?}; at rest, broker {id} has {found:?}"
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// What is not yet as it should be at rest.
     fn unrest(&self) -> Option<String> {
         if !self.clients.is_quiet() {
             return Some(self.clients.describe_waiting());

@@ -6,7 +6,8 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::fs;
+use std::fs::{self, Metadata};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -21,8 +22,8 @@ const WALL_APART_US: u64 = 137_000;
 static SEED: OnceLock<u64> = OnceLock::new();
 /// The machine that is running.
 static MACHINE: Mutex<Machine> = Mutex::new(Machine { now_us: 0, broker: 0, drift_ppm: 0 });
-/// By inode: the bytes of a file that survive a power failure.
-static SYNCED: Mutex<BTreeMap<u64, u64>> = Mutex::new(BTreeMap::new());
+/// The bytes of a file that survive a power failure.
+static SYNCED: Mutex<BTreeMap<FileId, u64>> = Mutex::new(BTreeMap::new());
 static CRASH: Mutex<Option<Crash>> = Mutex::new(None);
 static PROBLEM: Mutex<Option<String>> = Mutex::new(None);
 
@@ -37,6 +38,13 @@ struct Machine {
     broker: u32,
     /// Parts in a million by which its clock runs too fast.
     drift_ppm: u64,
+}
+
+/// The inode and the creation time. File systems on disks give the inode of a deleted file to a new one.
+type FileId = (u64, Option<SystemTime>);
+
+fn id_of(file: &Metadata) -> FileId {
+    (file.ino(), file.created().ok())
 }
 
 /// A process is to end in the middle of its work on a disk.
@@ -92,17 +100,17 @@ pub fn fill_random(bytes: &mut [u8]) -> bool {
 }
 
 /// A file of this length was synced.
-pub fn note_sync(inode: u64, length: u64) {
-    lock(&SYNCED).insert(inode, length);
+pub fn note_sync(file: &Metadata, length: u64) {
+    lock(&SYNCED).insert(id_of(file), length);
 }
 
 /// A file was cut to this length.
-pub fn note_cut(inode: u64, length: u64) {
-    lock(&SYNCED).entry(inode).and_modify(|synced| *synced = length.min(*synced));
+pub fn note_cut(file: &Metadata, length: u64) {
+    lock(&SYNCED).entry(id_of(file)).and_modify(|synced| *synced = length.min(*synced));
 }
 
-pub(super) fn synced_bytes(inode: u64) -> u64 {
-    lock(&SYNCED).get(&inode).copied().unwrap_or(0)
+pub(super) fn synced_bytes(file: &Metadata) -> u64 {
+    lock(&SYNCED).get(&id_of(file)).copied().unwrap_or(0)
 }
 
 /// A directory is about to be created, or something is about to be renamed.

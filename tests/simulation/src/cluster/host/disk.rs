@@ -2,7 +2,6 @@
 
 use std::fs::{self, File};
 use std::io::{Read, Seek, SeekFrom};
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use ottla_wire::records::Batches;
@@ -27,11 +26,25 @@ pub(super) fn lose_power(path: &Path, kept: &mut impl FnMut(u64) -> u64) {
     } else if path.extension().is_some_and(|extension| extension == "log") {
         let file = File::options().write(true).open(path).expect("cannot open a segment");
         let found = file.metadata().expect("cannot read a segment's length");
-        let synced = system::synced_bytes(found.ino()).min(found.len());
+        let synced = system::synced_bytes(&found).min(found.len());
         let length = synced + kept(found.len() - synced);
         file.set_len(length).expect("cannot cut a segment");
-        system::note_sync(found.ino(), length);
+        system::note_sync(&found, length);
     }
+}
+
+/// All records in the segments of a log, wherever it begins.
+pub(in crate::cluster) fn records_in(directory: &Path) -> Vec<Batch> {
+    let mut records = Vec::new();
+    for path in children(directory) {
+        if path.extension().is_some_and(|extension| extension == "log") {
+            let bytes = fs::read(&path).expect("cannot read a segment");
+            for batch in Batches::new(bytes.into()).map_while(Result::ok) {
+                records.extend(Batch::entries(&batch).into_iter().map(|entry| entry.payload));
+            }
+        }
+    }
+    records
 }
 
 /// Reads a log that begins at offset 0, without the broker's help.
