@@ -7,6 +7,7 @@
 //! | `ottla-coordinator-runtime` | coordinators of groups, transactions and share groups |
 //! | `ottla-partitions` | the replicas on this node |
 //! | `ottla-security` | TLS, SASL, principals |
+//! | `ottla-tier-store` | the objects of tiered storage |
 //! | `ottla-link` | the connection to the controllers |
 //!
 //! Each of them only uses crates below it. The modules here:

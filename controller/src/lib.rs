@@ -14,6 +14,10 @@
 //! | `leadership`, `leader` | what only the active controller does: decide commands, watch the brokers |
 //! | [`dump`] | reads the directory of a stopped controller |
 //! | `service` | the gRPC services |
+//! | `snapshots` | when to write a snapshot |
+//! | `metrics` | metrics of the quorum |
+//!
+//! Start with `controller.rs` and `leader/mod.rs`. This crate knows no code that runs a broker.
 
 mod codec;
 pub mod controller;

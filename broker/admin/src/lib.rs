@@ -8,6 +8,8 @@
 //! | [`http`] | the HTTP ports and their login; metrics and health checks |
 //! | [`registry`] | the HTTP side of the schema registry |
 //! | `work_threads` | moves slow requests away from the threads that answer health checks |
+//!
+//! Start with `operations/mod.rs`. This crate uses `ottla-rest`, `ottla-api` and the crates below them.
 
 pub mod console;
 pub mod grpc;

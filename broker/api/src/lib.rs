@@ -21,6 +21,8 @@
 //! | [`loggers`] | log levels |
 //!
 //! Start with `network/connection.rs` and `handlers/dispatcher.rs`, or with the file of an API.
+//!
+//! This crate uses the coordinators, the partitions and the crates below them. It knows neither `ottla-rest` nor `ottla-admin`.
 
 pub mod authorization;
 pub mod context;

@@ -6,13 +6,15 @@
 //! * [`group`]: one partition of `__consumer_offsets`: classic groups (KIP-62, KIP-345, KIP-394, KIP-814) and committed offsets, including those of
 //!   transactions (KIP-98, KIP-447). It also contains the other group types:
 //! * [`consumer_group`] (KIP-848), [`streams_group`] (KIP-1071) and [`share_group`] (KIP-932).
-//! * [`transaction`]: one partition of `__transaction_state` (KIP-98, KIP-360, KIP-890), and what the leader of a partition needs to verify
-//!   transactions.
+//! * [`transaction`]: one partition of `__transaction_state` (KIP-98, KIP-360, KIP-890).
 //! * [`share_partition`]: what a share group has read from one partition; it runs on the leader of that partition.
 //! * [`share_state`]: one partition of `__share_group_state`, which stores that.
+//! * `step`, `record`, `refusal`, `topic_partition`, `limits`, `memory`: what the machines share.
 //!
 //! Each machine has a `check` that asserts what must hold in its state. Debug builds and tests run it after every step, on the group,
 //! transactional id or share-partition that the step touched.
+//!
+//! Start with `group/mod.rs` or `transaction/mod.rs`. This crate uses only `ottla-wire`.
 
 pub mod consumer_group;
 pub mod group;

@@ -27,6 +27,9 @@
 //! | `held` | limits how many files stay open |
 //! | `remembered` | shares limits for the whole process, such as the one for producers, among all partitions |
 //! | `fs` | every file operation whose order matters in a crash |
+//! | `config`, `error` | the settings of a log, and its errors |
+//!
+//! Start with `log.rs`. This crate uses only `ottla-wire`, `ottla-files` and `ottla-ids`.
 
 mod batch_reader;
 mod batches;

@@ -10,6 +10,8 @@
 //! | [`on_disk`] | what becomes of the replicas that a broker finds on its disks |
 //! | [`verification`] | what a leader knows while it asks whether a transaction has its partition (KIP-890) |
 //! | [`ended`] | the markers that a leader has written, so that a late copy ends no other transaction |
+//!
+//! Start with `partition.rs`. This crate uses only `ottla-ids`.
 #![warn(missing_docs)]
 
 pub mod ended;

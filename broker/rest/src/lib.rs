@@ -11,7 +11,10 @@
 //! | `producer` | writes records once, also while leaders move |
 //! | `consumer` | consumer instances, their groups, and reading |
 //! | `client`, `node`, `throttle` | what one client may use; what all clients share; quotas |
+//! | `grace` | what happens to requests in progress when the node stops |
 //! | `limits`, `error`, `metrics` | all limits; all error codes; what is counted |
+//!
+//! Start with `routes.rs`.
 
 mod client;
 mod consumer;

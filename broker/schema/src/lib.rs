@@ -4,6 +4,8 @@
 //! The crate is pure: it has no clock, opens no file and never follows a reference over the network.
 //! Schemas and values come from strangers, so parsing is linear in the text, recursion has a fixed depth,
 //! and whatever can cost more than that is paid from a [`Budget`].
+//!
+//! Start with `schema.rs`. This crate uses only `ottla-expression` and `ottla-json`.
 
 mod avro;
 mod budget;

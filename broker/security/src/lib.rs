@@ -26,6 +26,10 @@
 //! | `lasting` | ends a connection when what its client has shown expires |
 //! | `doors` | the rights of callers who have not identified themselves |
 //! | [`http`] | TLS on the HTTP port |
+//! | `holdings` | limits the memory of requests that arrive slowly or wait |
+//! | `der`, `small_file` | read DER, and files that a setting names |
+//!
+//! Start with `listener.rs`. This crate uses `ottla-link` and the crates below it.
 
 pub mod asker;
 mod authority;

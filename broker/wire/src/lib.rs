@@ -1,5 +1,7 @@
 //! The Kafka protocol: converts messages, headers, error codes and record batches between bytes and Rust types. No clock, file,
 //! socket or thread.
+//!
+//! Start with `messages.rs` or `records/`. This crate uses no other crate of Ottla.
 
 pub mod api;
 pub mod assignor;

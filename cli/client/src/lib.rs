@@ -3,7 +3,7 @@
 //! It uses versions of Produce and Fetch with topic names instead of ids, so it does not notice if a topic is deleted and created
 //! again. Start with [`cluster::Cluster`].
 //!
-//! This crate uses `ottla-wire` for messages and `ottla-security` for TLS and SASL. It knows no command line and no gRPC.
+//! This crate uses `ottla-wire` for messages, `ottla-security` for TLS and SASL, and the crates below them. It knows no command line and no gRPC.
 
 pub mod batch;
 pub mod cluster;

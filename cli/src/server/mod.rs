@@ -9,6 +9,7 @@
 //! | `client_ports` | serves the schema registry and the REST API |
 //! | [`options`] | turns properties into the options of broker and controller |
 //! | [`claims`] | checks who owns the disks before the node writes anything |
+//! | `disk_users` | finds out whether another process uses this node's directories |
 //! | [`adopt`] | starts a new cluster with the data of Apache Kafka |
 //! | `secret` | the secret that identifies the nodes of a cluster |
 //! | [`limits`] | open files |

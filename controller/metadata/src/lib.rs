@@ -6,6 +6,9 @@
 //! | [`apply`] | turns records into the next image; the only code that changes one, for live entries, replays and standbys alike |
 //! | [`refused`] | what happens to committed entries that do not fit |
 //! | [`snapshot`] | turns an image into records and back |
+//! | `record` | wraps a change for the metadata log |
+//! | `apply_access` | applies records about ACLs, credentials and quotas |
+//! | `configs`, `topic_name` | the settings of all resources; the rules for topic names |
 //! | [`decide`] | turns commands into records and replies; changes nothing itself |
 //! | [`placement`], [`election`] | choose brokers for replicas, and leaders for partitions |
 //! | `returning` | chooses a leader when all complete replicas have been down |
@@ -19,6 +22,8 @@
 //! | [`properties`] | parses Java property files |
 //!
 //! There is no clock, file, socket, thread or random source here: callers pass in times and seeds.
+//!
+//! Start with `image.rs` and `decide/mod.rs`. This crate uses `ottla-proto`, `ottla-wire`, `ottla-ids` and `ottla-expression`.
 
 pub mod acl;
 pub mod apply;

@@ -1,4 +1,4 @@
-//! Lists groups. Every broker returns the groups that it coordinates. Coordinators and leaders are asked for members, committed
+//! Lists, describes and deletes groups. Every broker returns the groups that it coordinates. Coordinators and leaders are asked for members, committed
 //! offsets and lag, only for one page.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};

@@ -3,7 +3,7 @@
 //! When a leader is killed, its clients ask for metadata as soon as their connection breaks, before the controllers have elected
 //! another leader. Clients keep the answer for a long time: if it contains the dead leader, librdkafka tries that one until its
 //! next update, up to a second later. An election takes only a small part of that time, so it is better to wait for it.
-//! `replica/unreachable.rs` finds out whether a leader is dead.
+//! `broker/partitions/src/shared/unreachable.rs` finds out whether a leader is dead.
 
 use std::time::Duration;
 

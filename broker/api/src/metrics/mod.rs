@@ -8,6 +8,7 @@
 //! | `requests` | times and errors of requests, by API |
 //! | `node` | connections, sessions and groups, read during the scrape |
 //! | `topics` | totals by topic that do not fall when a replica leaves the node |
+//! | `tier` | tiered storage |
 //! | `scrape` | writes values that are read during the scrape |
 
 mod node;

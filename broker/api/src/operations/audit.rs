@@ -4,6 +4,8 @@
 //! Lines about topics and groups have a limit, because a right on a prefix is enough to change thousands. All users share it, so a
 //! command whose items exceed it gets a summary: nobody can hide a command behind a flood. Changes that need a right on the cluster
 //! always get their line.
+//!
+//! Refusals, failed logins, changes of schemas and recoveries are logged where they happen: search for `ottla::audit`.
 
 use std::collections::BTreeMap;
 

@@ -3,7 +3,7 @@
 //!
 //! * `state`: the group that the records describe, and the only code that changes one.
 //! * `heartbeat`, `leave`, `update`: decisions; `reconcile`: the next step of a member; `assignor`: the target assignment.
-//! * `records`: Kafka's formats; `view`: topics; `config`: settings; `describe`, `convert`.
+//! * `command`: commands and replies; `records`: Kafka's formats; `view`: topics; `config`: settings.
 //!
 //! The state machine of a coordinator partition ([`crate::group`]) keeps these groups together with classic ones. It appends the
 //! records and sends the replies when the records are committed.

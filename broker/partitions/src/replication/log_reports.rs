@@ -1,4 +1,4 @@
-//! Sends log reports (`replica::log_reports`) to the controller, in batches, until it has them.
+//! Sends log reports (`manager::log_reports`) to the controller, in batches, until it has them.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -10,6 +10,8 @@
 //! | [`directory_updates`] | tells the controller about log directories |
 //! | [`isr_updates`] | sends ISR proposals to the controller in batches |
 //! | `predecessors` | asks earlier leaders whether they know the current one |
+//! | `log_reports` | sends log reports to the controller |
+//! | `answer_memory` | limits the memory of answers that are read for clients that use HTTP |
 
 pub mod answer_memory;
 pub mod directory_updates;
