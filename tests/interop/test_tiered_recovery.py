@@ -15,7 +15,7 @@ PARTITIONS = 20
 NOTES = "one/cluster/0000000001/"
 METADATA = "m" * 30_000
 OFTEN = {"ottla.tier.upload.interval.ms": 1_000, "offsets.topic.num.partitions": 1}
-ROOMY = {**OFTEN, "offset.metadata.max.bytes": len(METADATA)}
+ROOMY = {**OFTEN, "offset.metadata.max.bytes": 32_000}
 
 
 def run(cluster, line, text=None):
