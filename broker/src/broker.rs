@@ -13,10 +13,10 @@ use std::time::Duration;
 
 use ottla_admin::console::Console;
 use ottla_api::context::BrokerContext;
-use ottla_api::handlers::Dispatcher;
 use ottla_api::network::dynamic_limits;
 use ottla_api::network::{ConnectionContext, ConnectionLimits, Handler, Listener};
 use ottla_api::options::BrokerOptions;
+use ottla_handlers::Dispatcher;
 use ottla_link::Grant;
 use ottla_metadata::config;
 use ottla_metadata::election::may_lead;

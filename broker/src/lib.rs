@@ -3,7 +3,8 @@
 //! | crate | contents |
 //! |---|---|
 //! | `ottla-admin` | gRPC services, web console, HTTP port |
-//! | `ottla-api` | Kafka connections and requests |
+//! | `ottla-handlers` | one file for each Kafka API |
+//! | `ottla-api` | Kafka connections, permissions, quotas, metrics |
 //! | `ottla-coordinator-runtime` | coordinators of groups, transactions and share groups |
 //! | `ottla-partitions` | the replicas on this node |
 //! | `ottla-security` | TLS, SASL, principals |

@@ -23,6 +23,7 @@ use ottla_wire::text::Text;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::Call;
 use crate::authorization::Access;
 use crate::deleted_topics::DeletedTopics;
 use crate::departed::Departed;
@@ -227,6 +228,14 @@ impl BrokerContext {
         publisher.apply_image(image);
         self.quotas.apply_image(image, delta);
         self.grant.applied(image.index().0);
+    }
+
+    /// The rights of the client that sent a request, according to the current ACLs.
+    pub fn access(&self, call: &Call) -> Access {
+        if self.authorizer.is_none() {
+            return Access::everything();
+        }
+        self.access_of(&call.principal.to_string().into(), &call.client_host)
     }
 
     /// Milliseconds since 1970.

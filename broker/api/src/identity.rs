@@ -26,7 +26,7 @@ impl Identity {
     }
 
     /// The client in whose name another broker asks.
-    pub(crate) fn of(sender: &Sender) -> Option<Self> {
+    pub fn of(sender: &Sender) -> Option<Self> {
         Some(Self::new(Principal::parse(&sender.principal)?, sender.host.parse().ok()?))
     }
 

@@ -1,12 +1,11 @@
-//! Serves Kafka clients: connections, and one file for each API.
+//! Serves Kafka clients' connections, and has what all ports share: the broker's context, permissions, quotas and metrics.
 //!
 //! | module | contents |
 //! |---|---|
 //! | [`network`] | listeners, connections, frames |
-//! | [`handlers`] | one file for each Kafka API, and the table that finds it |
+//! | `answer`, `client` | what a handler gets from a connection, and what it gives back |
 //! | [`operations`] | rules of administrative operations, shared with the admin plane |
 //! | [`authorization`] | checks what a client may do, on every port |
-//! | [`rights`] | which right each API needs |
 //! | [`context`] | what handlers use of the broker |
 //! | [`identity`], [`relay`] | clients that use HTTP, and Kafka requests in their name |
 //! | [`registry`] | requests to the schema registry |
@@ -20,16 +19,17 @@
 //! | [`own_configs`] | checks whether this broker can still run after a change of its properties |
 //! | [`loggers`] | log levels |
 //!
-//! Start with `network/connection.rs` and `handlers/dispatcher.rs`, or with the file of an API.
+//! Start with `network/connection.rs` and `context.rs`. The Kafka APIs themselves are in `ottla-handlers`.
 //!
-//! This crate uses the coordinators, the partitions and the crates below them. It knows neither `ottla-rest` nor `ottla-admin`.
+//! This crate uses the coordinators, the partitions and the crates below them. It does not know the handlers, `ottla-rest` or `ottla-admin`.
 
+mod answer;
 pub mod authorization;
+mod client;
 pub mod context;
 pub mod deleted_topics;
 pub mod departed;
 pub mod expressions;
-pub mod handlers;
 pub mod identity;
 pub mod loggers;
 pub mod metrics;
@@ -40,8 +40,9 @@ pub mod own_configs;
 pub mod quotas;
 pub mod registry;
 pub mod relay;
-pub mod rights;
 pub mod telemetry;
 
+pub use answer::{Answer, Call, FileRange, Response};
+pub use client::Client;
 pub use context::BrokerContext;
 pub use options::{AdvertisedListener, BrokerOptions};

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 pub const ROOT: &str = "root";
 
 /// Loggers by the names that events carry: crates of ours, and those below us that have something to say.
-const NAMES: [&str; 16] = [
+const NAMES: [&str; 17] = [
     "ottla",
     "ottla_admin",
     "ottla_api",
@@ -18,6 +18,7 @@ const NAMES: [&str; 16] = [
     "ottla_controller",
     "ottla_coordinator",
     "ottla_coordinator_runtime",
+    "ottla_handlers",
     "ottla_link",
     "ottla_log",
     "ottla_metadata",

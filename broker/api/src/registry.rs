@@ -82,7 +82,7 @@ impl BrokerContext {
     }
 
     /// Makes a change that another broker has passed on. The client's rights are checked again.
-    pub(crate) async fn change_registry(&self, identity: &Identity, call: Call) -> Result<Bytes, Refusal> {
+    pub async fn change_registry(&self, identity: &Identity, call: Call) -> Result<Bytes, Refusal> {
         let asking = Asking { context: self, identity, request: Request::parse(&call)?, call: &call };
         let changed = timeout(REQUEST_TIMEOUT, asking.change_here()).await;
         changed.map_err(|_| {

@@ -1,5 +1,5 @@
 //! Sends Kafka requests in the name of a client that uses HTTP. The broker that gets one runs the usual handler, so ACLs, quotas and
-//! the rules of topics are checked in one place. `handlers/between_brokers.rs` is the other end.
+//! the rules of topics are checked in one place. `broker/handlers/src/between_brokers.rs` is the other end.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! The smallest request that needs each right. The tests compare answers as text, where error codes look the same for every API.
 
 use anyhow::{Result, bail, ensure};
-use ottla_api::rights::Right;
+use ottla_handlers::rights::Right;
 use ottla_wire::api::ApiKey;
 use ottla_wire::messages::*;
 

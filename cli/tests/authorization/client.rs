@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
-use ottla_api::rights::Right;
+use ottla_handlers::rights::Right;
 use ottla_wire::decode::Decoder;
 use ottla_wire::encode::encode_request_frame;
 use ottla_wire::messages::{

@@ -1,4 +1,4 @@
-//! Tries the whole table of rights (`ottla_api::rights`) with a real `ottla server`: each API without and with the right.
+//! Tries the whole table of rights (`ottla_handlers::rights`) with a real `ottla server`: each API without and with the right.
 //!
 //! The client has all other rights that the API needs in both cases, so only the right under test can be missing.
 
@@ -7,7 +7,7 @@
 mod ask;
 mod client;
 
-use ottla_api::rights::{RIGHTS, Right, Without};
+use ottla_handlers::rights::{RIGHTS, Right, Without};
 use ottla_tests::Cluster;
 use ottla_wire::api::ApiKey;
 use ottla_wire::error_code::ErrorCode;

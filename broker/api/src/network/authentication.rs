@@ -11,7 +11,7 @@ use ottla_security::{ListenerSecurity, Principal};
 use ottla_wire::api::ApiKey;
 use tokio::time::Instant;
 
-use crate::handlers::Response;
+use crate::Response;
 
 /// How long after its login has expired a client can still get answers. A Fetch can wait for weeks.
 const LAST_ANSWERS_MS: i64 = 60_000;

@@ -35,8 +35,8 @@ use super::pace::{Pace, Place, TURN_MAX};
 use super::request_clock::RequestClock;
 use super::stream::{Stream, WriteSide};
 use super::writer::Outbox;
-use crate::handlers::{Answer, Client, Response};
 use crate::metrics::RequestTimes;
+use crate::{Answer, Client, Response};
 
 /// Most requests of one connection that may wait at the same time. At this limit, the connection stops reading.
 const IN_FLIGHT_REQUESTS_MAX: usize = 128;

@@ -10,7 +10,7 @@ use ottla_security::holdings::Holding;
 use ottla_security::recipient::{AnswerCharge, Recipient};
 use ottla_wire::api::ApiKey;
 
-use crate::handlers::Response;
+use crate::Response;
 
 /// Requests that are answered in few bytes, or out of files, and that keep a cluster going: they are served also where there is no memory
 /// for answers.

@@ -101,14 +101,14 @@ impl LateRequests {
     }
 }
 
-fn is_change(api: i16) -> bool {
+/// Whether a request of this API could replace a newer change if it arrives late.
+pub fn is_change(api: i16) -> bool {
     CHANGES.iter().any(|change| change.code() == api)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::handlers::SERVED;
 
     #[test]
     fn only_a_change_after_a_pause_is_checked_also_behind_other_requests() {
@@ -120,19 +120,5 @@ mod tests {
         assert!(!must_check(ApiKey::Heartbeat, 2_800));
         assert!(!must_check(ApiKey::Produce, 2_800));
         assert!(must_check(ApiKey::OffsetCommit, 2_800));
-    }
-
-    /// A new API fails here until somebody has decided what a late request does.
-    #[test]
-    fn every_api_is_checked_or_harmless_when_late() {
-        let reads =
-            ["Describe", "List", "Fetch", "Read", "Get", "Find", "Metadata", "ApiVersions", "ForLeader"];
-        let with_sequence_or_epoch =
-            ["Produce", "Heartbeat", "JoinGroup", "SyncGroup", "LeaveGroup", "Acknowledge", "Topology"];
-        let about_the_connection = ["Sasl", "Telemetry"];
-        for api in SERVED.iter().filter(|api| !is_change(api.code())) {
-            let mut harmless = reads.iter().chain(&with_sequence_or_epoch).chain(&about_the_connection);
-            assert!(harmless.any(|word| api.name().contains(word)), "{api:?}");
-        }
     }
 }

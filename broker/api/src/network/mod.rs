@@ -19,6 +19,7 @@ mod stream;
 mod tests;
 mod writer;
 
+pub use late_requests::is_change;
 pub use limits::{ConnectionLimits, ConnectionMaxima, ConnectionRates, ConnectionRefusal};
 pub use listener::{Listener, ListenerOptions};
 

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
-use crate::handlers::Response;
+use crate::Response;
 use crate::metrics::{Handled, Pending, RequestTimes};
 
 /// The requests of a connection that are not answered, or whose answers are not sent.

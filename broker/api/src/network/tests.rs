@@ -26,9 +26,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::*;
-use crate::handlers::{Answer, Client, FileRange, Response};
 use crate::quotas::rate::Windows;
 use crate::quotas::{QuotaWindows, Quotas};
+use crate::{Answer, Client, FileRange, Response};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 

@@ -17,7 +17,7 @@ use tokio::io::AsyncWrite;
 use tokio::net::TcpStream;
 
 use super::stream::{TlsWriter, WriteSide};
-use crate::handlers::{FileRange, Response};
+use crate::{FileRange, Response};
 
 /// Shorter ranges are read into memory and sent with the pieces around them: one system call instead of three.
 #[cfg(target_os = "linux")]

@@ -78,7 +78,7 @@ impl Author {
     }
 
     /// Runs `change`, which sets these valid log levels, and logs it.
-    pub(crate) fn log_levels<E>(
+    pub fn log_levels<E>(
         &self,
         levels: &[(&str, Option<&str>)],
         change: impl FnOnce() -> Result<(), E>,

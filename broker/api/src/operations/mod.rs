@@ -11,7 +11,7 @@
 //! | `error` | why an operation failed; each port says it in its own words |
 //!
 //! A port decides what a refusal means for the rest of a request. Kafka's protocol refuses single topics and slows the client down
-//! (`handlers/forward.rs`). The admin plane refuses the whole request. Both count changes with [`crate::quotas::changes`].
+//! (`broker/handlers/src/forward.rs`). The admin plane refuses the whole request. Both count changes with [`crate::quotas::changes`].
 
 pub mod acl_words;
 pub mod audit;

@@ -9,7 +9,7 @@ use ottla_wire::text::Text;
 
 use super::throttle::tell_later;
 use super::{QuotaKind, Quotas};
-use crate::handlers::{Answer, Call, Client};
+use crate::{Answer, Call, Client};
 
 /// A request of a client that has a limit; of all others there is none.
 pub struct RequestCharge {

@@ -4,7 +4,7 @@ use bytes::BytesMut;
 use ottla_wire::api::ApiKey;
 use ottla_wire::encode::{Segment, Segments};
 
-use crate::handlers::{Answer, Response};
+use crate::{Answer, Response};
 
 /// Length and correlation id in front of an answer.
 const HEADER_BYTES: usize = 8;

@@ -17,7 +17,7 @@ use ottla_wire::text::Text;
 
 use super::rate::Rate;
 use super::{DEBT_MAX, OVERDRAFT_MAX, QuotaKind, Quotas, SHORT_DEBT_MAX, Sharers, tell};
-use crate::handlers::{Answer, Call, Response};
+use crate::{Answer, Call, Response};
 
 /// Without a quota, so many times the size of a request does not count. An ordinary commit writes up to ten times its size.
 const FREE_FACTOR: usize = 32;

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
-use ottla_api::handlers::{Answer, Client, Dispatcher, Response};
+use ottla_api::{Answer, Client, Response};
+use ottla_handlers::Dispatcher;
 use ottla_wire::encode::Segment;
 use tokio::sync::mpsc;
 

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_api::handlers::Dispatcher;
 use ottla_api::quotas::{QuotaWindows, Quotas};
 use ottla_api::{BrokerContext, BrokerOptions};
 use ottla_coordinator_runtime::transactions::TransactionOptions;
+use ottla_handlers::Dispatcher;
 use ottla_link::{ControlRuntime, ControllerClient, DirectoryStates, Grant, NodeStatus};
 use ottla_metadata::image::{MetadataDelta, MetadataImage};
 use ottla_partitions::directories::Directories;
