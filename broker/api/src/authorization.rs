@@ -19,7 +19,7 @@
 //! [`Context::access`](crate::context::BrokerContext), so call it once for each request. Without an authorizer, and for
 //! super users, this looks nothing up and allocates nothing.
 //!
-//! [`crate::rights`] lists the rights that each API needs, and a test goes through that list.
+//! `ottla_handlers::rights` lists the rights that each API needs, and a test goes through that list.
 
 use std::sync::Arc;
 
