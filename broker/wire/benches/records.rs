@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use divan::Bencher;
-use divan::counter::BytesCount;
+use divan::counter::{BytesCount, ItemsCount};
 use ottla_wire::compression::Codec;
 use ottla_wire::records::{Batch, BatchBuilder, BatchOptions, ProduceRules, validate_produce, verify_crc};
 
@@ -33,6 +33,12 @@ fn built(codec: Codec, value: &[u8]) -> Bytes {
 fn validate(bencher: Bencher, codec: Codec) {
     let batch = built(codec, &value());
     bencher.counter(BytesCount::new(RECORDS * VALUE_BYTES)).bench(|| validate_produce(&batch, &rules()));
+}
+
+#[divan::bench(args = [Codec::None, Codec::Lz4])]
+fn validate_small(bencher: Bencher, codec: Codec) {
+    let batch = built(codec, &value()[..100]);
+    bencher.counter(ItemsCount::new(RECORDS)).bench(|| validate_produce(&batch, &rules()));
 }
 
 #[divan::bench]

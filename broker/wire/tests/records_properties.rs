@@ -5,9 +5,11 @@
 
 use bytes::Bytes;
 use ottla_wire::compression::{Codec, decompress};
+use ottla_wire::records::inspect::{Field, Inspector};
+use ottla_wire::records::validate::validate_inspected;
 use ottla_wire::records::{
-    Batch, BatchBuilder, BatchOptions, BatchSlices, Batches, ProduceRules, RecordHead, validate_produce,
-    verify_crc,
+    Batch, BatchBuilder, BatchOptions, BatchSlices, Batches, ProduceRules, RecordHead, TimestampType,
+    validate_produce, verify_crc,
 };
 use proptest::collection::vec;
 use proptest::option::of;
@@ -59,6 +61,62 @@ fn seal(batch: &mut [u8]) {
     if batch.len() > 21 {
         let crc = crc_fast::crc32_iscsi(&batch[21..]);
         batch[17..21].copy_from_slice(&crc.to_be_bytes());
+    }
+}
+
+/// Makes the validation read every record field by field.
+struct AcceptsAll;
+
+impl Inspector for AcceptsAll {
+    fn field(&mut self, _: Field, _: Option<&[u8]>) {}
+
+    fn record(&mut self) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+/// Rules that most records from [`ordinary_rows`] follow, and some just break.
+fn narrow_rules() -> impl Strategy<Value = ProduceRules> {
+    (any::<(bool, bool)>(), 90..110i64, 90..110i64, 5..60u64, 15..60u64).prop_map(
+        |((keys_required, has_log_time), before_ms, after_ms, items_max, record_bytes_max)| ProduceRules {
+            keys_required,
+            timestamp_type: if has_log_time {
+                TimestampType::LogAppendTime
+            } else {
+                TimestampType::CreateTime
+            },
+            timestamp_before_max_ms: before_ms,
+            timestamp_after_max_ms: after_ms,
+            items_max,
+            record_bytes_max,
+            ..ProduceRules::default()
+        },
+    )
+}
+
+/// Their fields are short, so that a changed byte is often a length.
+fn ordinary_rows() -> impl Strategy<Value = Vec<Row>> {
+    let bytes = || vec(0..4u8, 0..4);
+    let key = proptest::option::weighted(0.95, bytes());
+    vec((-100..100i64, key, of(bytes()), vec((bytes(), of(bytes())), 0..4)), 1..8)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(5_000))]
+
+    #[test]
+    fn the_fast_check_of_ordinary_records_changes_no_verdict(
+        rows in ordinary_rows(),
+        rules in narrow_rules(),
+        changes in vec((any::<prop::sample::Index>(), prop_oneof![0..6u8, any::<u8>()]), 0..3),
+        is_compressed in any::<bool>(),
+    ) {
+        let mut bytes = built(if is_compressed { Codec::Lz4 } else { Codec::None }, &rows).to_vec();
+        for (at, to) in changes {
+            *at.get_mut(&mut bytes[61..]) = to;
+        }
+        seal(&mut bytes);
+        prop_assert_eq!(validate_produce(&bytes, &rules), validate_inspected(&bytes, &rules, Some(&mut AcceptsAll)));
     }
 }
 

@@ -29,6 +29,9 @@ pub trait Inspector {
 
 /// What the validation does with fields. It is compiled once for each, so topics without an inspector pay nothing.
 pub(super) trait Look {
+    /// Whether it has to see every field.
+    const SEES_FIELDS: bool;
+
     fn pass(
         &mut self,
         source: &mut impl Source,
@@ -40,6 +43,8 @@ pub(super) trait Look {
 }
 
 impl Look for () {
+    const SEES_FIELDS: bool = false;
+
     #[inline]
     fn pass(&mut self, source: &mut impl Source, _: Field, length: Option<usize>) -> Result<(), RecordError> {
         source.skip(length.unwrap_or(0))
@@ -52,6 +57,8 @@ impl Look for () {
 }
 
 impl Look for &mut (dyn Inspector + '_) {
+    const SEES_FIELDS: bool = true;
+
     #[inline]
     fn pass(
         &mut self,

@@ -10,6 +10,7 @@ pub mod build;
 pub mod control;
 pub mod inspect;
 pub mod iterate;
+mod outline;
 mod source;
 pub mod validate;
 

@@ -15,6 +15,7 @@ use super::batch::{
 use super::build::{length_of, seal};
 use super::inspect::{Field, Inspector, Look};
 use super::iterate::{self, DECOMPRESSED_BYTES_MAX, begin_record, end_record, header_count, nullable_length};
+use super::outline::Outline;
 use super::source::{RecordError, SliceSource, Source};
 use crate::compression::{self, Codec, CompressionError};
 use crate::error_code::ErrorCode;
@@ -77,6 +78,14 @@ impl ProduceRules {
     fn plain_bytes_max(&self, bytes: usize) -> u64 {
         let grown = (bytes as u64).saturating_mul(u64::from(self.expansion_max));
         self.decompressed_bytes_max.min(grown.max(PLAIN_FREE_BYTES))
+    }
+
+    fn earliest_ms(&self) -> i64 {
+        self.now_ms.saturating_sub(self.timestamp_before_max_ms)
+    }
+
+    fn latest_ms(&self) -> i64 {
+        self.now_ms.saturating_add(self.timestamp_after_max_ms)
     }
 }
 
@@ -356,57 +365,104 @@ impl<'a> Walk<'a> {
         }
     }
 
-    fn records<S: Source>(
+    fn records<L: Look>(
         &mut self,
-        source: &mut S,
+        source: &mut impl Source,
         record_bytes_max: u64,
-        mut look: impl Look,
+        mut look: L,
     ) -> Result<(), Refusal> {
-        let check_times = self.rules.timestamp_type == TimestampType::CreateTime;
-        for index in 0..self.header.record_count {
-            let end = begin_record(source)?;
-            let length = end - source.position();
-            if length > record_bytes_max {
-                return Err(Refusal::invalid(format!(
-                    "record {index} has {length} bytes after decompression, more than the topic's max.decompressed.message.bytes of \
-                     {record_bytes_max}"
-                )));
+        let mut index = 0;
+        while index < self.header.record_count {
+            if !L::SEES_FIELDS {
+                let bytes = self.ordinary_records(source.buffered(), &mut index, record_bytes_max);
+                source.skip(bytes)?;
             }
-            source.skip(1)?;
-            let timestamp = self.header.base_timestamp.wrapping_add(source.varlong()?);
-            let offset_delta = source.varint()?;
-            if offset_delta != index {
-                return Err(Refusal::invalid(format!(
-                    "record {index} has offset delta {offset_delta} instead of {index}"
-                )));
-            }
-            let key = nullable_length(source, end)?;
-            look.pass(source, Field::Key, key)?;
-            let value = nullable_length(source, end)?;
-            look.pass(source, Field::Value, value)?;
-            let headers = header_count(source, end)?;
-            self.headers_left =
-                self.headers_left.checked_sub(headers as u64).ok_or_else(|| self.too_many_headers())?;
-            for _ in 0..headers {
-                let key = nullable_length(source, end)?.ok_or(RecordError::NegativeLength(-1))?;
-                look.pass(source, Field::HeaderKey, Some(key))?;
-                let value = nullable_length(source, end)?;
-                look.pass(source, Field::HeaderValue, value)?;
-            }
-            end_record(source, end)?;
-            if key.is_none() && self.rules.keys_required {
-                self.record_error(index, "every record in a compacted topic must have a key".to_owned());
-            } else if self.error_count < RECORD_ERRORS_MAX
-                && let Err(message) = look.verdict()
-            {
-                self.record_error(index, message);
-            }
-            if check_times {
-                self.timestamp(index, timestamp);
+            if index < self.header.record_count {
+                self.record(source, index, record_bytes_max, &mut look)?;
+                index += 1;
             }
         }
         if !source.at_end()? {
             return Err(RecordError::RecordsBehind.into());
+        }
+        Ok(())
+    }
+
+    /// Passes the records at the start of `bytes` that [`Self::record`] would accept, only faster, and returns their size. It may stop early.
+    fn ordinary_records(&mut self, bytes: &[u8], next_index: &mut i32, record_bytes_max: u64) -> usize {
+        let (header, rules) = (self.header, self.rules);
+        let times = match rules.timestamp_type {
+            TimestampType::CreateTime => rules.earliest_ms()..=rules.latest_ms(),
+            TimestampType::LogAppendTime => i64::MIN..=i64::MAX,
+        };
+        let (mut rest, mut index) = (bytes, *next_index);
+        while index < header.record_count
+            && let Some((record, after)) = Outline::parse(rest)
+        {
+            let timestamp = header.base_timestamp.wrapping_add(record.timestamp_delta_ms.into());
+            let is_ordinary = record.offset_delta == index
+                && (record.has_key || !rules.keys_required)
+                && record.bytes as u64 <= record_bytes_max
+                && record.headers as u64 <= self.headers_left
+                && times.contains(&timestamp);
+            if !is_ordinary {
+                break;
+            }
+            self.headers_left -= record.headers as u64;
+            self.note_largest(index, timestamp);
+            (rest, index) = (after, index + 1);
+        }
+        *next_index = index;
+        bytes.len() - rest.len()
+    }
+
+    /// Checks the next record field by field.
+    fn record(
+        &mut self,
+        source: &mut impl Source,
+        index: i32,
+        record_bytes_max: u64,
+        look: &mut impl Look,
+    ) -> Result<(), Refusal> {
+        let end = begin_record(source)?;
+        let length = end - source.position();
+        if length > record_bytes_max {
+            return Err(Refusal::invalid(format!(
+                "record {index} has {length} bytes after decompression, more than the topic's max.decompressed.message.bytes of \
+                 {record_bytes_max}"
+            )));
+        }
+        source.skip(1)?;
+        let timestamp = self.header.base_timestamp.wrapping_add(source.varlong()?);
+        let offset_delta = source.varint()?;
+        if offset_delta != index {
+            return Err(Refusal::invalid(format!(
+                "record {index} has offset delta {offset_delta} instead of {index}"
+            )));
+        }
+        let key = nullable_length(source, end)?;
+        look.pass(source, Field::Key, key)?;
+        let value = nullable_length(source, end)?;
+        look.pass(source, Field::Value, value)?;
+        let headers = header_count(source, end)?;
+        self.headers_left =
+            self.headers_left.checked_sub(headers as u64).ok_or_else(|| self.too_many_headers())?;
+        for _ in 0..headers {
+            let key = nullable_length(source, end)?.ok_or(RecordError::NegativeLength(-1))?;
+            look.pass(source, Field::HeaderKey, Some(key))?;
+            let value = nullable_length(source, end)?;
+            look.pass(source, Field::HeaderValue, value)?;
+        }
+        end_record(source, end)?;
+        if key.is_none() && self.rules.keys_required {
+            self.record_error(index, "every record in a compacted topic must have a key".to_owned());
+        } else if self.error_count < RECORD_ERRORS_MAX
+            && let Err(message) = look.verdict()
+        {
+            self.record_error(index, message);
+        }
+        if self.rules.timestamp_type == TimestampType::CreateTime {
+            self.timestamp(index, timestamp);
         }
         Ok(())
     }
@@ -420,19 +476,23 @@ impl<'a> Walk<'a> {
     }
 
     #[inline]
-    fn timestamp(&mut self, index: i32, timestamp: i64) {
+    fn note_largest(&mut self, index: i32, timestamp: i64) {
         if timestamp > self.max_timestamp {
             self.max_timestamp = timestamp;
             self.max_timestamp_at = index;
         }
+    }
+
+    #[inline]
+    fn timestamp(&mut self, index: i32, timestamp: i64) {
+        self.note_largest(index, timestamp);
         let behind_ms = self.rules.now_ms.saturating_sub(timestamp);
         let ahead_ms = timestamp.saturating_sub(self.rules.now_ms);
         let far =
             behind_ms > self.rules.timestamp_before_max_ms || ahead_ms > self.rules.timestamp_after_max_ms;
         if far && timestamp != NO_TIMESTAMP {
             self.timestamps_wrong = true;
-            let earliest = self.rules.now_ms.saturating_sub(self.rules.timestamp_before_max_ms);
-            let latest = self.rules.now_ms.saturating_add(self.rules.timestamp_after_max_ms);
+            let (earliest, latest) = (self.rules.earliest_ms(), self.rules.latest_ms());
             self.record_error(
                 index,
                 format!("the timestamp {timestamp} is not between {earliest} and {latest}"),
