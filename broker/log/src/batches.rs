@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use ottla_ids::{LeaderEpoch, Offset};
 use ottla_wire::records::{
-    Batch, BatchError, BatchHeader, BatchSlices, ControlRecord, EndTransaction, set_base_offset,
-    set_partition_leader_epoch, verify_crc,
+    Batch, BatchError, BatchHeader, BatchSlices, ControlRecord, EndTransaction, HEADER_BYTES,
+    set_base_offset, set_partition_leader_epoch, verify_crc,
 };
 
 use crate::config::LogConfig;
@@ -14,9 +14,14 @@ use crate::flush::FlushState;
 use crate::producer_state::{KnownBatch, ProducerState, Verdict};
 use crate::segments::Segments;
 
+/// A leader writes a smaller batch from a copy. For a larger one, a second system call is cheaper.
+const COPIED_BYTES_MAX: usize = 64 * 1024;
+
 /// Whole batches that continue a log.
 pub(crate) struct Batches<'a> {
     bytes: &'a [u8],
+    /// What to write in place of the first of those bytes. They belong to a request, so a leader cannot put its offsets into them.
+    beginning: Vec<u8>,
     /// Each with its position in `bytes`.
     headers: Vec<(BatchHeader, usize)>,
 }
@@ -29,9 +34,9 @@ pub(crate) enum Assigned<'a> {
 }
 
 impl<'a> Batches<'a> {
-    /// For a leader: writes the offsets from `offset` on, and the leader epoch, into the batches.
+    /// For a leader: gives the batches the offsets from `offset` on, and the leader epoch.
     pub(crate) fn assign(
-        records: &'a mut [u8],
+        records: &'a [u8],
         mut offset: Offset,
         leader_epoch: LeaderEpoch,
         producers: &ProducerState,
@@ -39,21 +44,28 @@ impl<'a> Batches<'a> {
         let mut headers = Vec::with_capacity(1);
         let mut position = 0;
         while position < records.len() {
-            let batch = &mut records[position..];
-            let mut header = BatchHeader::parse_whole(batch)
+            let mut header = BatchHeader::parse_whole(&records[position..])
                 .map_err(|error| LogError::Malformed { position, reason: error.to_string() })?;
             if let Verdict::Duplicate(known) = producers.check(&header)? {
                 return Ok(Assigned::Duplicate(known));
             }
-            set_base_offset(batch, offset.0);
-            set_partition_leader_epoch(batch, leader_epoch.0);
             header.base_offset = offset.0;
             header.partition_leader_epoch = leader_epoch.0;
             offset = Offset(header.next_offset());
             headers.push((header, position));
             position += header.total_length();
         }
-        Ok(Assigned::New(Self { bytes: records, headers }))
+        let mut beginning = match headers.last() {
+            Some((last, at)) if last.total_length() > COPIED_BYTES_MAX => {
+                records[..at + HEADER_BYTES].to_vec()
+            }
+            _ => records.to_vec(),
+        };
+        for (header, at) in &headers {
+            set_base_offset(&mut beginning[*at..], header.base_offset);
+            set_partition_leader_epoch(&mut beginning[*at..], leader_epoch.0);
+        }
+        Ok(Assigned::New(Self { bytes: records, beginning, headers }))
     }
 
     /// For a follower: checks that the batches continue a log that ends before `next`, in `epoch`. Leaves out the first batch that is
@@ -89,11 +101,16 @@ impl<'a> Batches<'a> {
             whole = position + bytes.len();
             headers.push((header, position));
         }
-        Ok(Self { bytes: &records[..whole], headers })
+        Ok(Self { bytes: &records[..whole], beginning: Vec::new(), headers })
     }
 
-    pub(crate) fn bytes(&self) -> &[u8] {
-        self.bytes
+    pub(crate) fn size_bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// The bytes to write, in order.
+    pub(crate) fn parts(&self) -> [&[u8]; 2] {
+        [&self.beginning, &self.bytes[self.beginning.len()..]]
     }
 
     /// `None`: there are no batches.

@@ -228,17 +228,21 @@ impl Segment {
             || self.first_timestamp.is_some_and(|first| record_ms.saturating_sub(first) > age_ms_max)
     }
 
-    /// Writes bytes at the end. If that fails, it restores the file as far as the disk allows.
-    pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<u64, LogError> {
-        let position = self.size;
+    /// Writes these parts at the end. If that fails, it restores the file as far as the disk allows. A crash between two parts leaves an
+    /// incomplete batch, like a crash in the middle of one.
+    pub(crate) fn write(&mut self, parts: &[&[u8]]) -> Result<u64, LogError> {
+        let (position, mut end) = (self.size, self.size);
         let file = self.file()?;
-        if let Err(error) = fs::write_at(&file, &self.data, bytes, position) {
-            // Part of the bytes may have been written. If they stayed, recovery and the next append would have to
-            // remove them.
-            let _ = fs::set_length(&file, &self.data, position);
-            return Err(error);
+        for part in parts.iter().filter(|part| !part.is_empty()) {
+            if let Err(error) = fs::write_at(&file, &self.data, part, end) {
+                // Part of the bytes may have been written. If they stayed, recovery and the next append would have to
+                // remove them.
+                let _ = fs::set_length(&file, &self.data, position);
+                return Err(error);
+            }
+            end += part.len() as u64;
         }
-        self.size += bytes.len() as u64;
+        self.size = end;
         Ok(position)
     }
 

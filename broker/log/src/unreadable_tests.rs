@@ -38,7 +38,7 @@ fn bytes_that_are_no_batch_are_truncated() {
     for length in [10_u16, 1_000] {
         let directory = tempfile::tempdir().unwrap();
         let mut log = open(directory.path()).unwrap();
-        log.segments.all_mut()[0].write(&vec![0xff; length.into()]).unwrap();
+        log.segments.all_mut()[0].write(&[&vec![0xff; length.into()]]).unwrap();
         let mut report = LoadReport::default();
         find_end(&mut log.segments.all_mut()[0], &mut report).unwrap();
         assert_eq!((report.truncated_bytes, log.segments.all()[0].size()), (u64::from(length), 0));

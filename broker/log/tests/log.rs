@@ -318,3 +318,25 @@ fn a_flush_counts_for_the_log_that_it_was_begun_with() {
     assert_eq!(new.finish_flush(ticket).unwrap(), Offset(0));
     assert!(new.is_usable());
 }
+
+/// The log writes a large batch in two parts, so that it does not have to copy the records.
+#[test]
+fn batches_of_every_size_get_their_offsets_and_epoch() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("t-0");
+    let mut log = Log::create(&path, Uuid::from_u128(7), LogConfig::default(), 0).unwrap();
+    let of_size = |bytes: &usize| batch(&[&vec![7; *bytes]], 0, None);
+    let appends: [&[usize]; 4] = [&[10], &[100_000], &[10, 100_000], &[100_000, 10]];
+    for sizes in appends {
+        let records: Vec<u8> = sizes.iter().flat_map(of_size).collect();
+        log.append_as_leader(&records, LeaderEpoch(3), 0).unwrap();
+    }
+    let stored = std::fs::read(path.join("00000000000000000000.log")).unwrap();
+    let expected = appends.concat().into_iter().zip(0..).flat_map(|(bytes, offset)| {
+        let mut batch = of_size(&bytes);
+        ottla_wire::records::set_base_offset(&mut batch, offset);
+        ottla_wire::records::set_partition_leader_epoch(&mut batch, 3);
+        batch
+    });
+    assert!(stored.into_iter().eq(expected));
+}

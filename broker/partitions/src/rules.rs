@@ -354,7 +354,7 @@ fn stored(valid: &ValidatedBatch, records: Bytes, rules: &ProduceRules) -> Resul
     // To convert the records, the broker decompresses them up to twice more.
     let setup_bytes = valid.setup_bytes * if valid.recompress.is_some() { 3 } else { 1 };
     Ok(Checked {
-        records: valid.store(records, rules)?.freeze(),
+        records: valid.store(records, rules)?,
         log_append_time_ms,
         work_bytes: (checked_bytes + setup_bytes).saturating_add(compression_work_bytes(&valid)),
     })

@@ -389,7 +389,7 @@ fn a_wrong_largest_timestamp_is_put_right() {
     });
     let validated = validate_produce(&bytes, &rules()).unwrap();
     assert_eq!((validated.max_timestamp, validated.offset_delta_of_max_timestamp), (NOW_MS, 0));
-    let stored = validated.store(bytes.into(), &rules()).unwrap().freeze();
+    let stored = validated.store(bytes.into(), &rules()).unwrap();
     let stored = Batch::parse(&stored).unwrap();
     stored.verify_crc().unwrap();
     assert_eq!(stored.header.max_timestamp, NOW_MS);
@@ -402,7 +402,7 @@ fn log_append_time_covers_every_timestamp() {
     for codec in Codec::ALL {
         let bytes = built(codec, &[(5, None), (NOW_MS + 1_000_000_000, None)]);
         let validated = validate_produce(&bytes, &append).unwrap();
-        let stored = Batch::parse(&validated.store(bytes, &append).unwrap().freeze()).unwrap();
+        let stored = Batch::parse(&validated.store(bytes, &append).unwrap()).unwrap();
         stored.verify_crc().unwrap();
         assert_eq!(stored.header.attributes, 8 | codec.id());
         assert!(stored.records().unwrap().all(|record| record.unwrap().timestamp == NOW_MS));
@@ -417,7 +417,7 @@ fn recompression_changes_no_record() {
             let rules = ProduceRules { compression: TargetCompression::Codec(to, None), ..rules() };
             let validated: ValidatedBatch = validate_produce(&bytes, &rules).unwrap();
             assert_eq!(validated.recompress.is_some(), from != to);
-            let stored = Batch::parse(&validated.store(bytes.clone(), &rules).unwrap().freeze()).unwrap();
+            let stored = Batch::parse(&validated.store(bytes.clone(), &rules).unwrap()).unwrap();
             stored.verify_crc().unwrap();
             assert_eq!(stored.header.codec(), Ok(to));
             let records = |batch: &Batch| batch.records().unwrap().map(Result::unwrap).collect::<Vec<_>>();

@@ -92,7 +92,7 @@ fuzz_target!(|data: &[u8]| {
         }
         return;
     };
-    let Ok(mut stored) = valid.store(batch, &rules) else { return };
+    let Ok(mut stored) = valid.store(batch, &rules).map(bytes::BytesMut::from) else { return };
     set_base_offset(&mut stored, 17);
     let parsed = Batch::parse(&stored.freeze()).expect("what is stored has a sound header");
     parsed.verify_crc().expect("what is stored has a right checksum");

@@ -374,7 +374,7 @@ impl Writer<'_> {
 
     fn write_pending(&mut self) -> Result<(), LogError> {
         if !self.pending.is_empty() {
-            self.segment.write(&self.pending)?;
+            self.segment.write(&[&self.pending])?;
             self.pending.clear();
         }
         Ok(())

@@ -1,6 +1,6 @@
 //! Appends batches, and begins new segments.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use ottla_ids::{LeaderEpoch, Offset};
 use ottla_wire::records::{BatchHeader, BatchSlices};
 
@@ -21,10 +21,10 @@ pub struct AppendInfo {
 }
 
 impl Log {
-    /// Appends validated batches as the leader, and writes offsets and leader epoch into them.
+    /// Appends validated batches as the leader, and gives them offsets and the leader epoch.
     pub fn append_as_leader(
         &mut self,
-        records: &mut BytesMut,
+        records: &[u8],
         leader_epoch: LeaderEpoch,
         _now_ms: i64,
     ) -> Result<AppendInfo, LogError> {
@@ -36,7 +36,7 @@ impl Log {
             }
         };
         // Only here: a follower must take what the leader has, even if `segment.bytes` is smaller by now.
-        let (bytes, limit) = (batches.bytes().len(), self.config.segment_bytes);
+        let (bytes, limit) = (batches.size_bytes(), self.config.segment_bytes);
         if bytes > limit { Err(LogError::TooLarge { bytes, limit }) } else { self.append(&batches) }
     }
 
@@ -75,7 +75,7 @@ impl Log {
     }
 
     fn append(&mut self, batches: &Batches<'_>) -> Result<AppendInfo, LogError> {
-        let (bytes, end_offset) = (batches.bytes(), self.end_offset());
+        let (bytes, end_offset) = (batches.size_bytes(), self.end_offset());
         let Some(((first, last), record_ms)) = batches.first_and_last().zip(batches.max_timestamp()) else {
             return Ok(AppendInfo {
                 first_offset: end_offset,
@@ -87,7 +87,7 @@ impl Log {
         self.health.check(self.directory())?;
         self.rolls.count(&self.segments);
         self.segments.active_mut()?.activate()?;
-        let roll = self.rolls.roll_before(&self.segments, &self.config, bytes.len(), last_offset, record_ms);
+        let roll = self.rolls.roll_before(&self.segments, &self.config, bytes, last_offset, record_ms);
         if self.rolls.follows(roll) {
             // Use the end of the log, even if the first record has a higher offset because compaction removed those
             // before it. A segment ends where the next one begins, and recovery uses that to notice missing data.
@@ -95,7 +95,7 @@ impl Log {
             let is_far = last_offset - end_offset > i64::from(i32::MAX);
             self.roll_at(if is_far { first_offset } else { end_offset })?;
         }
-        let position = self.segments.active_mut()?.write(bytes)?;
+        let position = self.segments.active_mut()?.write(&batches.parts())?;
         let epochs_before = self.epochs.len();
         let Self { segments, epochs, producers, flushes, config, .. } = self;
         if let Err(error) = batches.note(position, config, segments, epochs, producers, flushes) {
@@ -106,7 +106,7 @@ impl Log {
             return Err(error);
         }
         self.segments.extend_to(Offset(last.next_offset()));
-        self.snapshots.note_append(bytes.len());
+        self.snapshots.note_append(bytes);
         Ok(AppendInfo { first_offset, last_offset, is_duplicate: false })
     }
 

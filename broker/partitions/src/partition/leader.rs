@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use ottla_ids::{LeaderEpoch, Offset};
 use ottla_link::control_runtime::aside;
 use ottla_log::LogError;
@@ -110,8 +110,7 @@ impl Partition {
 }
 
 impl Leader<'_> {
-    /// Appends a client's batches as the leader. Changes `records` in place if nobody else uses the buffer. With
-    /// `acks=-1`, the caller then waits with [`Self::await_ack`].
+    /// Appends a client's batches as the leader. With `acks=-1`, the caller then waits with [`Self::await_ack`].
     pub fn append(&self, records: Bytes, acks: i16, now_ms: i64) -> Result<AppendedRecords, ProduceRefusal> {
         self.append_of_client(
             records,
@@ -215,7 +214,6 @@ impl Leader<'_> {
         records: Bytes,
         mode: AppendMode,
     ) -> Result<AppendedRecords, ProduceRefusal> {
-        let mut records = records.try_into_mut().unwrap_or_else(|shared| BytesMut::from(&shared[..]));
         let mut wakes = Wakes::default();
         let mut state = self.partition.lock();
         if !state.refused.is_empty()
@@ -224,7 +222,7 @@ impl Leader<'_> {
         {
             return Err(ProduceRefusal::from(code));
         }
-        let appended = self.append_locked(&mut state, mode, &mut records, &mut wakes);
+        let appended = self.append_locked(&mut state, mode, &records, &mut wakes);
         let error = appended.as_ref().err().map(|refusal| refusal.code);
         if error.is_some() || !state.refused.is_empty() {
             state.refused.note(&records, error, self.partition.shared.grant.now().ms);
@@ -244,7 +242,7 @@ impl Leader<'_> {
         &self,
         state: &mut State,
         mode: AppendMode,
-        records: &mut BytesMut,
+        records: &[u8],
         wakes: &mut Wakes,
     ) -> Result<AppendedRecords, ProduceRefusal> {
         let leader_epoch = state.machine.leader_epoch();

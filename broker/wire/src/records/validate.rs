@@ -7,7 +7,7 @@
 //! [`validate_produce`] only decides. [`ValidatedBatch::store`] does the work: it corrects the timestamps, or compresses the
 //! records with the codec of the topic.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
 use super::batch::{
     BATCH_OVERHEAD_BYTES, BatchError, BatchHeader, HEADER_BYTES, NO_TIMESTAMP, TimestampType, crc_of,
@@ -526,18 +526,18 @@ impl<'a> Walk<'a> {
 }
 
 impl ValidatedBatch {
-    /// The bytes to store, in memory that the log may patch. Takes over `records` (those that were validated)
-    /// without a copy where nobody else holds them.
-    pub fn store(&self, records: Bytes, rules: &ProduceRules) -> Result<BytesMut, Refusal> {
-        if let Some((codec, level)) = self.recompress {
-            return self.recompressed(&records, codec, level, rules);
-        }
-        let mut batch = records.try_into_mut().unwrap_or_else(|shared| BytesMut::from(&shared[..]));
+    /// The bytes to store. Usually these are `records` (those that were validated), without a copy.
+    pub fn store(&self, records: Bytes, rules: &ProduceRules) -> Result<Bytes, Refusal> {
+        let mut batch = match self.recompress {
+            Some((codec, level)) => self.recompressed(&records, codec, level, rules)?,
+            None if self.timestamps_change => records.into(),
+            None => return Ok(records),
+        };
         if self.timestamps_change {
             super::batch::set_max_timestamp(&mut batch, self.timestamp_type, self.max_timestamp)
                 .map_err(|error| Refusal::new(RefusalReason::Corrupt, error.to_string()))?;
         }
-        Ok(batch)
+        Ok(batch.into())
     }
 
     /// The records' bytes are the same in every codec, so they go from one into the other as a stream.
@@ -547,7 +547,7 @@ impl ValidatedBatch {
         codec: Codec,
         level: Option<i32>,
         rules: &ProduceRules,
-    ) -> Result<BytesMut, Refusal> {
+    ) -> Result<Vec<u8>, Refusal> {
         let compressed = records.get(HEADER_BYTES..).unwrap_or_default();
         let from = self.header.codec().map_err(RecordError::from)?;
         let mut batch = compression::transcode(
@@ -577,11 +577,6 @@ impl ValidatedBatch {
             ..self.header
         };
         seal(&mut batch, &header);
-        if self.timestamps_change {
-            super::batch::set_max_timestamp(&mut batch, self.timestamp_type, self.max_timestamp)
-                .map_err(|error| Refusal::new(RefusalReason::Corrupt, error.to_string()))?;
-        }
-        // A Vec becomes BytesMut through Bytes, which is its only owner.
-        Ok(Bytes::from(batch).try_into_mut().unwrap_or_else(|shared| BytesMut::from(&shared[..])))
+        Ok(batch)
     }
 }
