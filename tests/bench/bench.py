@@ -57,6 +57,21 @@ def throughput(cluster, options, record_bytes=1024):
     return out
 
 
+def small(cluster, options):
+    """The same with records of 100 bytes."""
+    return throughput(cluster, options, 100)
+
+
+def requests(cluster, options):
+    """A request for each record of 100 bytes. The producer does not wait for responses."""
+    path = lines_file(20, 100)
+    topic = create(cluster, "requests")
+    cpu = cluster.cpu_seconds()
+    with path.open("rb") as lines:
+        kcat(cluster, "-P", "-t", topic, "-X", "acks=all", "-X", "linger.ms=0", "-X", "batch.num.messages=1", stdin=lines)
+    return {"one record a request, CPU time (µs/request)": (cluster.cpu_seconds() - cpu) / (path.stat().st_size / 100) * 1e6}
+
+
 def flushed(cluster, options):
     """Ottla with every record on the disk before it is acknowledged, beside Kafka that leaves that to the system."""
     path = lines_file(options.megabytes, 1024)
@@ -107,7 +122,7 @@ def start(cluster, options):
     return {"time to first acknowledged record (s)": first, "idle CPU (%)": (cluster.cpu_seconds() - cpu) * 10, "idle memory per node (MiB)": cluster.resident_mib() / cluster.count}
 
 
-ROWS = {"start": start, "throughput": throughput, "flushed": flushed, "latency": latency}
+ROWS = {"start": start, "throughput": throughput, "small": small, "requests": requests, "flushed": flushed, "latency": latency}
 ALL_ROWS = {
     **ROWS, **loads.ROWS, "killed": failures.killed, "rolling": failures.rolling, "reassign": failures.reassign,
 }

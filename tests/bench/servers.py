@@ -12,7 +12,6 @@ import time
 
 HERE = pathlib.Path(__file__).resolve().parent
 KAFKA = HERE.parent / "kafka" / "kafka"
-TICKS = os.sysconf("SC_CLK_TCK")
 CLUSTER_ID = "b3R0bGFiZW5jaG1hcmtzIQ"
 # What Kafka's own start script passes to Java.
 KAFKA_JAVA_OPTIONS = (
@@ -135,11 +134,8 @@ class Cluster:
 
     def cpu_seconds(self):
         """User and system time of all nodes so far."""
-        total = 0
-        for process in self.processes:
-            fields = pathlib.Path(f"/proc/{process.pid}/stat").read_text().rsplit(")", 1)[1].split()
-            total += int(fields[11]) + int(fields[12])
-        return total / TICKS
+        # These are the clocks that clock_getcpuclockid(3) returns on Linux. /proc counts only in steps of 10 ms.
+        return sum(time.clock_gettime(~process.pid << 3 | 2) for process in self.processes)
 
     def resident_mib(self):
         """Resident memory of all nodes now."""
