@@ -9,23 +9,23 @@ use ottla_simulation::cluster::{self, Outcome};
 use ottla_simulation::fault::Fault;
 
 /// Seeds of every run of the tests, of random faults.
-const SEEDS: u64 = 24;
+const SEEDS: u64 = 60;
 /// Those with transactions.
-const SEEDS_OF_TRANSACTIONS: u64 = 12;
+const SEEDS_OF_TRANSACTIONS: u64 = 40;
 /// Those with disks that lose things.
-const SEEDS_OF_DISKS: u64 = 16;
+const SEEDS_OF_DISKS: u64 = 40;
 /// Those with groups.
-const SEEDS_OF_GROUPS: u64 = 8;
+const SEEDS_OF_GROUPS: u64 = 30;
 /// Those with administrators.
-const SEEDS_OF_ADMINISTRATORS: u64 = 6;
+const SEEDS_OF_ADMINISTRATORS: u64 = 30;
 /// Those with transactions that consume, transform and produce.
-const SEEDS_OF_COPIES: u64 = 6;
+const SEEDS_OF_COPIES: u64 = 30;
 /// Those with producers that use sequences again.
-const SEEDS_OF_REUSE: u64 = 6;
+const SEEDS_OF_REUSE: u64 = 20;
 /// Those of each family that is about a single fault.
-const SEEDS_OF_ONE_FAULT: u64 = 4;
+const SEEDS_OF_ONE_FAULT: u64 = 6;
 /// Those of each ambush.
-const SEEDS_OF_AMBUSHES: u64 = 2;
+const SEEDS_OF_AMBUSHES: u64 = 3;
 /// A fault must be noticed within so many seeds. Any change of a broker can change which one it is, so no test names one.
 const SEEDS_TO_NOTICE: u64 = 40;
 
