@@ -31,8 +31,8 @@ pub struct Dispatcher {
 /// Items that all lists of one request may have together.
 const ITEMS_MAX: &str = "ottla.request.items.max";
 
-/// The one table: what stands here is advertised, routed and in the reference page. `client` marks the handlers that also get the
-/// connection's [`Client`].
+/// Lists every API once. The broker advertises and routes these, and the reference page shows them. `client` marks the handlers that also
+/// get the connection's [`Client`].
 macro_rules! routes {
     ($($key:ident => $module:ident($request:ident $(, $client:ident)?),)*) => {
         /// All APIs that this broker serves, with all versions of `ottla_wire::api`.

@@ -62,7 +62,7 @@ pub enum Rule {
     SetStraysAside,
     /// Of two directories of a replica, the more complete one is served.
     ServeFullestCopy,
-    /// What lies in the place of a new replica is moved away.
+    /// A directory that has the name of a new replica is moved away.
     MakeWay,
     /// The checkpoints forget a deleted replica before a new one takes its name.
     ForgetStaleNames,

@@ -285,14 +285,14 @@ impl<'a> NoteReader<'a> {
 
     async fn parts_of(self, note: &Path) -> Result<Vec<String>, StoreError> {
         let Some((object, _)) = self.object(note).await? else {
-            // Parts show that there was something to note. Whoever reads the note then learns that it is missing.
+            // Parts show that there was something to note. The reader of the note then learns that it is missing.
             let has_parts = !stored_parts(self.bucket, note).await?.is_empty();
             return Ok(Vec::from_iter(has_parts.then(|| note.to_string())));
         };
         Ok(match note_parts::listed(&object) {
             Ok(Some(names)) => names.into_iter().map(|name| path_of_part(note, name).to_string()).collect(),
             Ok(None) if object.len() == TRAILER_BYTES => Vec::new(),
-            // Whoever reads a damaged note learns of it then, and can go on with the others.
+            // The reader of a damaged note notices it then, and can go on with the others.
             Ok(None) | Err(_) => vec![note.to_string()],
         })
     }
