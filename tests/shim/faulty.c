@@ -203,7 +203,7 @@ int fdatasync(int file)
     return refuse_sync(file) ? -1 : real(file);
 }
 
-/* --- reads --- */
+/* --- reads; a log first asks the page cache with a system call of its own, which does not come here --- */
 
 ssize_t pread64(int file, void *bytes, size_t length, off64_t position)
 {

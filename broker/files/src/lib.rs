@@ -1,4 +1,5 @@
-//! How a node writes its small files, who can read them, and what an error of a file operation means for the node.
+//! How a node writes its small files, who can read them, and what an error of a file operation means for the node. [`waits`] has the
+//! calls that wait for a disk.
 //!
 //! Before you add a file to a node's directories:
 //!
@@ -11,6 +12,7 @@
 mod fault;
 mod private;
 mod replace;
+pub mod waits;
 
 pub use fault::Fault;
 pub use private::make_private;

@@ -7,6 +7,8 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use crate::waits;
+
 /// The end of the names of files that are being written. One that nobody writes any more was left by a crash.
 pub const TEMPORARY: &str = ".tmp";
 
@@ -133,7 +135,7 @@ fn write(
     if durability == Durability::Synced {
         // The content before the name: a crash between the two leaves the old file.
         watch(&Change::Sync(path))
-            .and_then(|()| file.sync_data())
+            .and_then(|()| waits::sync_data(file))
             .map_err(FileError::at("cannot sync", path))?;
     }
     Ok(())
@@ -141,7 +143,9 @@ fn write(
 
 /// Makes created, renamed and removed names of a directory durable.
 pub fn sync_directory(path: &Path) -> Result<(), FileError> {
-    File::open(path).and_then(|directory| directory.sync_all()).map_err(FileError::at("cannot sync", path))
+    File::open(path)
+        .and_then(|directory| waits::sync_names(&directory))
+        .map_err(FileError::at("cannot sync", path))
 }
 
 /// Removes what a crash has left of files that were being replaced. Only for who has the directory to itself, and before it

@@ -5,10 +5,10 @@
 //! memory than one real batch.
 
 use std::fs::File;
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use crc_fast::{CrcAlgorithm, Digest};
+use ottla_files::waits::ReadAside;
 use ottla_wire::records::{BATCH_OVERHEAD_BYTES, BatchHeader, HEADER_BYTES, verify_crc};
 
 use crate::error::LogError;

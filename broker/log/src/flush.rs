@@ -179,8 +179,8 @@ pub(crate) struct FlushState {
     unflushed_records: i64,
     /// Created and not flushed since: not even the name of its directory is on disk.
     is_new: bool,
-    /// Files were removed without a sync of the directory. If a crash brought back a snapshot from before a truncation, or an incomplete
-    /// segment, recovery would misread the records that were appended afterwards.
+    /// Segments were begun, or files were removed, without a sync of the directory. If a crash brought back a snapshot from before a
+    /// truncation, or an incomplete segment, recovery would misread the records that were appended afterwards.
     name_changes: Changes,
     caches: UnsyncedCaches,
 }
@@ -234,6 +234,11 @@ impl FlushState {
     /// A snapshot was written without a sync.
     pub(crate) fn note_snapshot(&mut self, path: PathBuf) {
         self.caches.waiting.push(path);
+    }
+
+    /// A segment was begun without a sync of the directory.
+    pub(crate) fn note_new_segment(&mut self) {
+        self.name_changes.add();
     }
 
     /// Files are removed without a sync of the directory.
@@ -295,8 +300,8 @@ impl FlushState {
             return Err(error);
         }
         self.caches.share(&mut ticket);
-        // Records in a file whose name is on disk need only the sync of that file, which includes its length. A new segment syncs its own
-        // name. The other files may be new, and `name_changes` has the removals that a crash must not undo once later records count.
+        // Records in a file whose name is on disk need only the sync of that file, which includes its length. The other files may be new,
+        // and `name_changes` has the new segments and the removals that a crash must not undo once later records count.
         let name_changes = self.name_changes.unsynced();
         if !ticket.caches.is_empty() || (!ticket.data.is_empty() && name_changes.is_some()) {
             (ticket.directory, ticket.name_changes) =

@@ -13,7 +13,7 @@ pub(crate) mod faults;
 
 #[cfg(test)]
 use ottla_files::Change;
-use ottla_files::Durability;
+use ottla_files::{Durability, waits};
 
 #[cfg(test)]
 fn before(change: &Change<'_>) -> Result<(), LogError> {
@@ -77,7 +77,7 @@ pub(crate) fn set_length<P: ToPath + ?Sized>(file: &File, name: &P, length: u64)
 /// succeed without writing anything.
 pub(crate) fn sync<P: ToPath + ?Sized>(file: &File, name: &P) -> Result<(), LogError> {
     watched!(Change::Sync(&name.to_path()));
-    file.sync_data().map_err(LogError::io_at("cannot sync", name))
+    waits::sync_data(file).map_err(LogError::io_at("cannot sync", name))
 }
 
 /// Opens for reading; none: the file is not there.
@@ -86,6 +86,16 @@ pub(crate) fn open_if_there(path: &Path) -> Result<Option<File>, LogError> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
         opened => opened.map(Some).map_err(LogError::io("cannot open", path)),
     }
+}
+
+/// Reads a whole file that nobody else changes; one that is not there is empty.
+pub(crate) fn read_if_there(path: &Path) -> Result<Vec<u8>, LogError> {
+    let Some(file) = open_if_there(path)? else { return Ok(Vec::new()) };
+    let read = || {
+        let mut bytes = vec![0; usize::try_from(file.metadata()?.len()).map_err(std::io::Error::other)?];
+        waits::ReadAside::read_exact_at(&file, &mut bytes, 0).map(|()| bytes)
+    };
+    read().map_err(LogError::io("cannot read", path))
 }
 
 /// Makes a file's bytes durable by its name; one that is not there has none.
@@ -101,7 +111,7 @@ pub(crate) fn sync_directory(path: &Path) -> Result<(), LogError> {
 /// The same in a directory that is open.
 pub(crate) fn sync_names(directory: &File, path: &Path) -> Result<(), LogError> {
     watched!(Change::SyncDirectory(path));
-    directory.sync_all().map_err(LogError::io("cannot sync", path))
+    waits::sync_names(directory).map_err(LogError::io("cannot sync", path))
 }
 
 /// Replaces a file whole: afterwards it has the old content or the new, whatever happens in between.

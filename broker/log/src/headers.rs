@@ -2,9 +2,9 @@
 //! call for each would take far longer than reading all their bytes.
 
 use std::fs::File;
-use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
+use ottla_files::waits::ReadAside;
 use ottla_wire::records::{Batch, BatchHeader, HEADER_BYTES};
 
 use crate::error::LogError;
@@ -93,8 +93,9 @@ impl<'a> Headers<'a> {
             self.block.resize(usize::try_from(left.min(ahead + HEADER_BYTES as u64)).ok()?, 0);
             #[cfg(test)]
             tests::count_read(self.block.len());
-            let filled = self.file.read_at(&mut self.block, self.position).unwrap_or(0);
-            self.block.truncate(filled);
+            if self.file.read_exact_at(&mut self.block, self.position).is_err() {
+                self.block.clear();
+            }
             self.block_at = self.position;
         }
         BatchHeader::parse(self.in_block(self.position, HEADER_BYTES)?).ok()

@@ -4,9 +4,10 @@
 //! index is a cache: without it, a segment is read from the beginning.
 
 use std::fs::File;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+use ottla_files::waits::ReadAside;
 
 use crate::error::LogError;
 use crate::fs;
@@ -123,11 +124,7 @@ impl<E: Entry> Index<E> {
         if self.entries.is_some() {
             return Ok(());
         }
-        let bytes = match std::fs::read(self.path()) {
-            Ok(bytes) => bytes,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
-            Err(error) => return Err(LogError::io_at("cannot read", &self.file)(error)),
-        };
+        let bytes = fs::read_if_there(&self.path())?;
         let mut entries: Vec<E> = Vec::new();
         for entry in bytes.chunks_exact(E::BYTES).map(E::read) {
             if entries.last().is_some_and(|last| last.key() >= entry.key()) {

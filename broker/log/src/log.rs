@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_files::Durability;
+use ottla_files::waits::SyncUnderLock;
 use ottla_ids::{LeaderEpoch, Offset};
 use uuid::Uuid;
 
@@ -269,6 +270,7 @@ impl Log {
 
     /// Deletes all records and starts again at an offset, with what [`Self::past_at`] gave for that offset.
     pub fn start_after(&mut self, past: &Past, offset: Offset) -> Result<(), LogError> {
+        let _allowed = SyncUnderLock::Truncation.allow();
         self.truncate_fully_and_start_at(offset)?;
         self.epochs.replace(&past.epochs)?;
         // Nothing here could build it again.

@@ -2,11 +2,11 @@
 
 use std::collections::HashSet;
 use std::fs::File;
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_files::waits::ReadAside;
 use ottla_ids::Offset;
 use ottla_wire::records::{Batch, BatchHeader, BatchSlices, HEADER_BYTES};
 

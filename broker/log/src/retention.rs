@@ -11,6 +11,7 @@ use crate::epoch_cache::EpochCache;
 use crate::error::LogError;
 use crate::flush::FlushState;
 use crate::segment::Segment;
+use crate::segment_list::ListHold;
 use crate::segments::Segments;
 use crate::snapshots::Snapshots;
 use crate::{fs, snapshot};
@@ -26,6 +27,7 @@ pub struct DeletionTicket {
     /// Where the first segment that stays begins.
     first_left: Offset,
     is_synced: bool,
+    list_hold: ListHold,
 }
 
 impl DeletionTicket {
@@ -46,17 +48,19 @@ impl DeletionTicket {
             kept => kept?,
         }
         let file = fs::open_existing(segments.directory())?;
-        segments.list().remove()?;
+        let list_hold = segments.list().hold_back()?;
         Ok(Self {
             directory: Arc::clone(segments.directory()),
             file,
             generation,
             first_left,
             is_synced: false,
+            list_hold,
         })
     }
 
-    /// Syncs the removal of the list of segments, and the producer snapshot that replaces them; to be called without the log's lock.
+    /// Syncs the removal of the list of segments, the producer snapshot that replaces them, and the name of the first segment that
+    /// stays; to be called without the log's lock.
     pub fn sync(&mut self) -> Result<(), LogError> {
         fs::sync_path(&snapshot::path(&self.directory, self.first_left))?;
         fs::sync_names(&self.file, &self.directory)?;
@@ -103,7 +107,8 @@ impl Retention<'_> {
     }
 
     /// Takes out the segments of a ticket, unless they have changed.
-    pub(crate) fn finish_deletion(&mut self, ticket: &DeletionTicket) -> Result<Vec<PathBuf>, LogError> {
+    pub(crate) fn finish_deletion(&mut self, ticket: DeletionTicket) -> Result<Vec<PathBuf>, LogError> {
+        drop(ticket.list_hold);
         if !Arc::ptr_eq(self.segments.directory(), &ticket.directory) {
             return Ok(Vec::new());
         }
@@ -116,7 +121,7 @@ impl Retention<'_> {
         if !is_same || *self.generation != ticket.generation {
             return self.segments.list().update().map(|()| Vec::new());
         }
-        // A new segment may have brought the list back.
+        // This only syncs if the ticket has not.
         self.segments.list().forget()?;
         let mut renamed = Vec::new();
         let mut result = Ok(());

@@ -16,7 +16,7 @@ static SEGMENTS: SharedLimit = SharedLimit::new(250_000, SMALL_SEGMENTS_MAX - 1)
 /// several files, and otherwise clients could have one for each batch.
 pub(crate) const SMALL_SEGMENT_BYTES: u64 = 1 << 20;
 
-/// Whether an append begins a new segment, which waits for the disk.
+/// Whether an append begins a new segment. That creates files, which can wait for the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Roll {
     /// The records go into the active segment.

@@ -1,11 +1,11 @@
 //! One segment: a data file whose name is its first offset, and its indexes.
 
 use std::fs::File;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use ottla_files::waits::ReadAside;
 use ottla_ids::Offset;
 use ottla_wire::records::{BatchHeader, HEADER_BYTES};
 use parking_lot::Mutex;
@@ -67,7 +67,10 @@ pub(crate) fn retired_name(path: &Path) -> PathBuf {
 
 impl Segment {
     fn new(directory: &Arc<Path>, base_offset: Offset, is_cleaned: bool) -> Self {
-        let named = |kind| SegmentFile::new(directory, base_offset, kind, is_cleaned);
+        Self::with_names(base_offset, |kind| SegmentFile::new(directory, base_offset, kind, is_cleaned))
+    }
+
+    fn with_names(base_offset: Offset, named: impl Fn(Kind) -> SegmentFile) -> Self {
         Self {
             base_offset,
             data: named(Kind::Data),
@@ -121,7 +124,10 @@ impl Segment {
     fn create_files(directory: &Arc<Path>, base_offset: Offset, is_cleaned: bool) -> Result<Self, LogError> {
         let mut segment = Self::new(directory, base_offset, is_cleaned);
         let file = fs::open(&segment.data)?;
-        fs::set_length(&file, &segment.data, 0)?;
+        // If a file was ever cut to length 0, ext4 starts to write all of it to the disk when it is closed, and the closing thread waits.
+        if file.metadata().map_err(LogError::io_at("cannot read", &segment.data))?.len() > 0 {
+            fs::set_length(&file, &segment.data, 0)?;
+        }
         segment.offsets.reset()?;
         segment.times.reset()?;
         fs::remove(segment.transactions.file())?;
@@ -132,7 +138,17 @@ impl Segment {
 
     /// Opens an existing segment. Its size is that of the file; nothing is read.
     pub(crate) fn open(directory: &Arc<Path>, base_offset: Offset) -> Result<Self, LogError> {
-        let mut segment = Self::new(directory, base_offset, false);
+        Self::open_in_swap(directory, base_offset, |_| false)
+    }
+
+    /// The same for a segment some of whose files still end with [`SWAP`].
+    pub(crate) fn open_in_swap(
+        directory: &Arc<Path>,
+        base_offset: Offset,
+        is_swap: impl Fn(Kind) -> bool,
+    ) -> Result<Self, LogError> {
+        let named = |kind| SegmentFile::in_swap(directory, base_offset, kind, is_swap(kind));
+        let mut segment = Self::with_names(base_offset, named);
         segment.size =
             std::fs::metadata(segment.path()).map_err(LogError::io_at("cannot read", &segment.data))?.len();
         if let Some(last) = segment.times.last() {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use ottla_ids::Offset;
 
-use crate::segment::{CLEANED, file_name};
+use crate::segment::{CLEANED, SWAP, file_name};
 
 /// Something that stands for a path.
 pub(crate) trait ToPath {
@@ -55,11 +55,18 @@ pub(crate) struct SegmentFile {
     kind: Kind,
     /// It has the name that nobody opens, see [`CLEANED`].
     is_cleaned: bool,
+    /// It is in use, but does not have its final name yet; see [`SWAP`].
+    is_swap: bool,
 }
 
 impl SegmentFile {
     pub(crate) fn new(directory: &Arc<Path>, base_offset: Offset, kind: Kind, is_cleaned: bool) -> Self {
-        Self { directory: Arc::clone(directory), base_offset, kind, is_cleaned }
+        Self { directory: Arc::clone(directory), base_offset, kind, is_cleaned, is_swap: false }
+    }
+
+    /// A file of a compacted segment that is taking the place of others.
+    pub(crate) fn in_swap(directory: &Arc<Path>, base_offset: Offset, kind: Kind, is_swap: bool) -> Self {
+        Self { is_swap, ..Self::new(directory, base_offset, kind, false) }
     }
 
     /// The same in another directory.
@@ -69,7 +76,11 @@ impl SegmentFile {
 
     pub(crate) fn path(&self) -> PathBuf {
         let path = file_name(&self.directory, self.base_offset, self.kind.extension());
-        if self.is_cleaned { crate::fs::with_suffix(&path, CLEANED) } else { path }
+        match (self.is_cleaned, self.is_swap) {
+            (true, _) => crate::fs::with_suffix(&path, CLEANED),
+            (false, true) => crate::fs::with_suffix(&path, SWAP),
+            (false, false) => path,
+        }
     }
 }
 

@@ -5,12 +5,14 @@
 //!
 //! The list is removed, durably, before the log removes or replaces a data file, and is written again afterwards. After a crash, some files
 //! may be missing from it, but it never names a file that the log has removed itself. The sizes in it are lower limits.
+//! After a power failure, it can also name the last segments although their files are gone, if no flush had covered them. That is no damage.
 //! A log with a single segment has no list, unless it was closed with aborted transactions.
 //!
 //! The name ends with `.deleted` because Apache Kafka, and versions of Ottla without this list, remove such files when they open a log.
 //! They would not update the list when they delete segments.
 
 use std::path::Path;
+use std::sync::{Arc, Weak};
 
 use ottla_ids::Offset;
 
@@ -125,6 +127,15 @@ pub(crate) struct ListState {
     listed: usize,
     /// The list was removed, and after a crash it could be there again.
     may_return: bool,
+    /// See [`ListHold`].
+    hold: Weak<()>,
+}
+
+/// Nobody writes the list while this exists. Otherwise a new segment could bring it back while the sync of its removal runs without the
+/// log's lock, and it would have to be removed and synced once more.
+#[derive(Debug)]
+pub(crate) struct ListHold {
+    _count: Arc<()>,
 }
 
 /// Keeps the list in step with the segments.
@@ -145,8 +156,15 @@ impl SegmentList<'_> {
         Ok(())
     }
 
-    /// The same without the sync of the directory, which has to follow.
-    pub(crate) fn remove(&mut self) -> Result<(), LogError> {
+    /// The same without the sync of the directory, which has to follow. Call [`Self::update`] after the result is dropped.
+    pub(crate) fn hold_back(&mut self) -> Result<ListHold, LogError> {
+        self.remove()?;
+        let count = self.state.hold.upgrade().unwrap_or_default();
+        self.state.hold = Arc::downgrade(&count);
+        Ok(ListHold { _count: count })
+    }
+
+    fn remove(&mut self) -> Result<(), LogError> {
         self.state.listed = 0;
         let path = self.directory.join(NAME);
         if path.exists() {
@@ -156,12 +174,12 @@ impl SegmentList<'_> {
         Ok(())
     }
 
-    /// The directory was synced after [`Self::remove`].
+    /// The directory was synced after [`Self::hold_back`].
     pub(crate) fn note_removal_synced(&mut self) {
         self.state.may_return = false;
     }
 
-    /// Adds the segments to the list that are not in it. To be called when their names are on disk.
+    /// Adds the segments to the list that are not in it.
     pub(crate) fn update(&mut self) -> Result<(), LogError> {
         let count = self.segments.len();
         if count < 2 || count <= self.state.listed {
@@ -178,6 +196,9 @@ impl SegmentList<'_> {
 
     /// Begins with the last line that is there, because that segment was the active one then.
     fn write(&mut self) -> Result<(), LogError> {
+        if self.state.hold.strong_count() > 0 {
+            return Ok(());
+        }
         let (first, count) = (self.state.listed.saturating_sub(1), self.segments.len());
         let lines = lines(&self.segments[first..]);
         let path = self.directory.join(NAME);

@@ -130,8 +130,11 @@ impl Segments {
     }
 
     /// Begins a new active segment. After an error, call [`Self::undo_roll`].
+    ///
+    /// The next flush syncs its name. If a power failure comes first and takes the file, it takes only records that were not flushed, and
+    /// the log ends with the old segment.
     pub(crate) fn roll(&mut self, base_offset: Offset) -> Result<(), LogError> {
-        let new = Segment::create(&self.directory, base_offset)?;
+        let new = Segment::create_unsynced(&self.directory, base_offset)?;
         self.all.last_mut().map_or(Ok(()), Segment::deactivate)?;
         self.all.push(new);
         Ok(())
@@ -196,9 +199,8 @@ impl Segments {
     }
 
     /// Puts a compacted segment into the place of those that it was made of.
-    pub(crate) fn replace(&mut self, old: Range<usize>, new: Segment) -> Result<(), LogError> {
+    pub(crate) fn replace(&mut self, old: Range<usize>, new: Segment) {
         self.all.splice(old, [new]);
-        self.list().update()
     }
 
     /// The directory has a new name.

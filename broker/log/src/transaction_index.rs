@@ -2,11 +2,11 @@
 //! use them to skip aborted records.
 
 use std::fs::File;
-use std::io::{BufReader, Read, Seek, SeekFrom};
-use std::os::unix::fs::FileExt;
+use std::io::{BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ottla_files::waits::ReadAside;
 use ottla_ids::Offset;
 
 use crate::error::LogError;
@@ -42,8 +42,24 @@ impl Aborted {
     }
 }
 
-/// Moves to the first entry whose marker is at or behind an offset. Returns how many entries are left from there.
-fn seek_marker(mut file: &File, offset: Offset) -> std::io::Result<u64> {
+/// A part of a file.
+struct Rest {
+    file: File,
+    position: u64,
+    end: u64,
+}
+
+impl Read for Rest {
+    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
+        let count = buffer.len().min(usize::try_from(self.end - self.position).unwrap_or(usize::MAX));
+        self.file.read_exact_at(&mut buffer[..count], self.position)?;
+        self.position += count as u64;
+        Ok(count)
+    }
+}
+
+/// The entries from the first one whose marker is at or behind an offset.
+fn seek_marker(file: File, offset: Offset) -> std::io::Result<Rest> {
     let count = file.metadata()?.len() / ENTRY_BYTES as u64;
     let (mut low, mut high, mut entry) = (0, count, [0; ENTRY_BYTES]);
     while low < high {
@@ -55,8 +71,7 @@ fn seek_marker(mut file: &File, offset: Offset) -> std::io::Result<u64> {
             high = middle;
         }
     }
-    file.seek(SeekFrom::Start(low * ENTRY_BYTES as u64))?;
-    Ok(count - low)
+    Ok(Rest { file, position: low * ENTRY_BYTES as u64, end: count * ENTRY_BYTES as u64 })
 }
 
 /// The file of one segment; it is there only if something was aborted.
@@ -120,8 +135,9 @@ impl TransactionIndex {
     ) -> Result<impl Iterator<Item = Result<Aborted, LogError>>, LogError> {
         let failed = |error| LogError::io_at("cannot read", &self.file)(error);
         let file = fs::open_if_there(&self.path())?;
-        let left = file.as_ref().map_or(Ok(0), |file| seek_marker(file, offset)).map_err(failed)?;
-        let mut reader = file.map(BufReader::new);
+        let rest = file.map(|file| seek_marker(file, offset)).transpose().map_err(failed)?;
+        let left = rest.as_ref().map_or(0, |rest| (rest.end - rest.position) / ENTRY_BYTES as u64);
+        let mut reader = rest.map(BufReader::new);
         Ok((0..left).map_while(move |_| {
             let mut entry = [0; ENTRY_BYTES];
             let read = reader.as_mut()?.read_exact(&mut entry);

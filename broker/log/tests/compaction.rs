@@ -6,6 +6,7 @@ mod common;
 
 use common::{Keyed, abort, carry_out, commit, compact_all, create, keyed, open, pairs, path, transactional};
 use ottla_ids::{LeaderEpoch, Offset};
+use ottla_log::compaction::{SwapProgress, SwapTicket};
 use ottla_log::{CompactionError, Log, LogConfig, LogError, OffsetMap, OpenOptions, compact};
 use ottla_wire::compression::Codec;
 use ottla_wire::records::Batches;
@@ -306,6 +307,64 @@ fn nothing_behind_the_high_watermark_is_touched_in_a_segment_that_reaches_beyond
     assert_eq!(kept, [(1, 1), (2, 1), (3, 1), (4, 1), (5, 1), (6, 1)]);
     assert_eq!(log.segments().aborted_transactions(Offset(0), Offset(7)).unwrap().len(), 1);
     assert!(headers(&log).iter().all(|one| !one.has_delete_horizon()));
+}
+
+#[test]
+fn a_log_can_be_cut_trimmed_or_closed_between_the_steps_of_a_swap() {
+    for (steps, change) in (0..5).flat_map(|steps| ["cut", "trim", "close"].map(|change| (steps, change))) {
+        let directory = tempfile::tempdir().unwrap();
+        let mut log = create(directory.path(), config());
+        // Three closed segments, which become one. Only the first record goes.
+        for (n, key) in (0..).zip(b"aabcdef") {
+            let mut batch = keyed(&[(vec![*key], Some(vec![1]))], n, Codec::None);
+            log.append_as_leader(&mut batch, LeaderEpoch(0), n).unwrap();
+            if n % 2 == 1 {
+                log.roll().unwrap();
+            }
+        }
+        log.update_high_watermark(Offset(7));
+        let offsets = |log: &Log| pairs(log).iter().map(|pair| pair.0).collect::<Vec<_>>();
+        let plan = log.compaction().plan(None, 1_000).unwrap().unwrap();
+        let mut ticket = None;
+        compact(&plan, &mut OffsetMap::with_budget(1 << 20), &mut |_| true, &mut |group| {
+            assert!(ticket.replace(log.compaction().begin_swap(group)?).is_none());
+            Ok(())
+        })
+        .unwrap();
+        let step = |log: &mut Log, ticket: Option<SwapTicket>| {
+            let mut ticket = ticket.unwrap();
+            ticket.sync().unwrap();
+            log.compaction().continue_swap(ticket).map(|progress| match progress {
+                SwapProgress::Sync(ticket) => Some(ticket),
+                SwapProgress::Done(_) => None,
+            })
+        };
+        for _ in 0..steps {
+            ticket = step(&mut log, ticket).unwrap();
+        }
+        let expected: Vec<i64> = match change {
+            "cut" => {
+                log.truncate_to(Offset(3)).unwrap();
+                assert!(step(&mut log, ticket.take()).unwrap().is_none());
+                vec![1, 2]
+            }
+            "trim" => {
+                log.increment_log_start_offset(Offset(6)).unwrap();
+                assert!(log.delete_old_segments(1_000, Offset(7)).unwrap().is_empty());
+                while ticket.is_some() {
+                    ticket = step(&mut log, ticket).unwrap();
+                }
+                assert!(!log.delete_old_segments(1_000, Offset(7)).unwrap().is_empty());
+                vec![6]
+            }
+            _ => (i64::from(steps > 0)..7).collect(),
+        };
+        log.close().unwrap();
+        let options = OpenOptions { clean_shutdown: true, keeps_damage: true, ..OpenOptions::default() };
+        let mut log = Log::open(&path(directory.path()), config(), options).unwrap().0;
+        assert_eq!(offsets(&log), expected, "{change} after {steps} steps");
+        assert!(ticket.is_none() || matches!(step(&mut log, ticket), Err(CompactionError::Superseded)));
+    }
 }
 
 #[test]

@@ -5,7 +5,8 @@
 //! 1. [`Compaction::plan`], under the lock: chooses the segments and the last offset.
 //! 2. [`compact`], without the lock: reads the *dirty* part (everything that no pass has read yet) into an [`OffsetMap`]. Then it
 //!    rewrites the segments from the first one on, one group at a time, into `.cleaned` files.
-//! 3. [`Compaction::swap`], under the lock, for each group: replaces the old segments with the new one.
+//! 3. [`Compaction::begin_swap`], for each group: replaces the old segments with the new one. It renames files under the lock, and syncs
+//!    without it.
 //! 4. [`Compaction::finish`], under the lock: stores the new first dirty offset for the checkpoint.
 //!
 //! If the log was truncated or its start moved between steps 1 and 3, the pass ends with [`CompactionError::Superseded`] and the
@@ -41,6 +42,7 @@ pub(crate) use plan::CompactionState;
 pub use plan::{Cleanable, CompactionPlan};
 pub use rewrite::{CleanedGroup, CompactionReport, compact};
 pub(crate) use swap::finish_swaps;
+pub use swap::{SwapProgress, SwapTicket};
 
 use ottla_ids::Offset;
 

@@ -8,6 +8,7 @@ use ottla_ids::Offset;
 use parking_lot::{RwLock, RwLockReadGuard};
 
 use super::rewrite::CompactionReport;
+use super::swap::Swap;
 use super::{Compaction, CompactionError};
 use crate::config::LogConfig;
 use crate::error::LogError;
@@ -162,11 +163,13 @@ pub(crate) struct CompactionState {
     first_dirty_max: Offset,
     /// The pass that is under way, if there is one.
     pass: Weak<Pass>,
+    /// The swap that this pass has begun.
+    pub(super) swap: Option<Box<Swap>>,
 }
 
 impl CompactionState {
     pub(crate) fn new(first_dirty_max: Offset) -> Self {
-        Self { first_dirty_max, pass: Weak::new() }
+        Self { first_dirty_max, pass: Weak::new(), swap: None }
     }
 
     /// See [`crate::Log::first_dirty`].
@@ -186,6 +189,11 @@ impl CompactionState {
 
     pub(crate) fn is_under_way(&self) -> bool {
         self.pass.strong_count() > 0
+    }
+
+    /// Whether a swap has steps left. Nobody else may rename or remove closed segments then.
+    pub(crate) fn is_swapping(&self) -> bool {
+        self.swap.as_ref().is_some_and(|swap| !swap.is_over())
     }
 
     /// On return the pass uses no name in the log's directory any more. To be called before that is renamed.

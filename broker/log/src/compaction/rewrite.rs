@@ -67,7 +67,7 @@ impl Drop for CleanedGroup {
     }
 }
 
-/// Carries out a pass without the log's lock. `swap` takes the lock and calls [`super::Compaction::swap`] on what it is
+/// Carries out a pass without the log's lock. `swap` takes the lock and calls [`super::Compaction::begin_swap`] on what it is
 /// given. A group's files are written and synced before that.
 pub fn compact(
     plan: &CompactionPlan,

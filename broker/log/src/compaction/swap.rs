@@ -9,8 +9,18 @@
 //! | rename `.log.swap` to `.log` | the new segment is in place |
 //!
 //! A `.log.swap` file replaces all segments from its base offset to its last batch. That is why the last batch is always kept.
+//!
+//! The steps take the log's lock, and the syncs between them do not. Meanwhile:
+//!
+//! * readers get the old segments until the first of them loses its name, and then the new one, under the names that it has at the moment;
+//! * appends, new segments and flushes go on, but nobody writes the list of segments;
+//! * retention deletes nothing;
+//! * a truncation first does the remaining steps itself;
+//! * if the log is closed, the next start finds what a crash would have left.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use ottla_ids::Offset;
 
@@ -19,15 +29,128 @@ use super::{Compaction, CompactionError};
 use crate::batch_reader::BatchReader;
 use crate::error::LogError;
 use crate::fs;
-use crate::segment::{SWAP, Segment, file_name, retired_name};
+use crate::health::Health;
+use crate::segment::{CLEANED, SWAP, Segment, file_name, retired_name};
+use crate::segment_file::Kind;
+use crate::segment_list::ListHold;
+use crate::segments::Segments;
 
 /// The files of a segment besides its data.
 const INDEXES: [&str; 3] = ["index", "timeindex", "txnindex"];
 
+const INTERRUPTED: &str = "replacing the compacted segments was interrupted";
+
+/// The sync that has to come before the next step of a swap.
+#[derive(Debug)]
+#[must_use = "the swap does not go on until `continue_swap`"]
+pub struct SwapTicket {
+    directory: Arc<Path>,
+    /// The directory may have another name by the time of the sync.
+    file: File,
+    /// Of the log that it is of.
+    health: Arc<Health>,
+    is_synced: bool,
+}
+
+impl SwapTicket {
+    /// Syncs the directory; to be called without the log's lock. After an error, the log can only be reopened.
+    pub fn sync(&mut self) -> Result<(), LogError> {
+        self.health.cut_short(fs::sync_names(&self.file, &self.directory), &self.directory, INTERRUPTED)?;
+        self.is_synced = true;
+        Ok(())
+    }
+}
+
+/// How far a swap is.
+#[derive(Debug)]
+pub enum SwapProgress {
+    /// Sync this, and pass it to [`Compaction::continue_swap`].
+    Sync(SwapTicket),
+    /// The old files, renamed to `.deleted`, for the removal after `file.delete.delay.ms`.
+    Done(Vec<PathBuf>),
+}
+
+/// What follows the next sync.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Step {
+    Commit,
+    RetireFirst,
+    RetireOthers,
+    PlaceData,
+    WriteList,
+    Nothing,
+}
+
+/// A swap that has begun.
+#[derive(Debug)]
+pub(super) struct Swap {
+    base: Offset,
+    /// Base offsets of the old segments after the first.
+    others: Vec<Offset>,
+    next: Step,
+    retired: Vec<PathBuf>,
+    list_hold: Option<ListHold>,
+    /// No other pass begins as long as this exists.
+    _group: CleanedGroup,
+}
+
+impl Swap {
+    pub(super) fn is_over(&self) -> bool {
+        self.next == Step::Nothing
+    }
+
+    /// After an error, there are files of both versions. Only opening the log again can repair that.
+    fn step(&mut self, segments: &mut Segments) -> Result<(), LogError> {
+        let (directory, base) = (Arc::clone(segments.directory()), self.base);
+        let at = segments.index_of(base);
+        self.next = match self.next {
+            Step::Commit => {
+                segments.list().note_removal_synced();
+                offer(&directory, base, "log")?;
+                Step::RetireFirst
+            }
+            Step::RetireFirst => {
+                let new = Segment::open_in_swap(&directory, base, |_| true)?;
+                retire(&directory, base, "log", &mut self.retired)?;
+                segments.replace(at..at + 1 + self.others.len(), new);
+                Step::RetireOthers
+            }
+            Step::RetireOthers => {
+                retire_others(&directory, base, &self.others, &mut self.retired)?;
+                let new = Segment::open_in_swap(&directory, base, |kind| kind == Kind::Data)?;
+                segments.replace(at..at + 1, new);
+                Step::PlaceData
+            }
+            Step::PlaceData => {
+                place(&directory, base, "log")?;
+                segments.replace(at..at + 1, Segment::open(&directory, base)?);
+                Step::WriteList
+            }
+            Step::WriteList | Step::Nothing => {
+                self.list_hold = None;
+                segments.list().update()?;
+                Step::Nothing
+            }
+        };
+        Ok(())
+    }
+}
+
 impl Compaction<'_> {
-    /// Puts a new segment into the place of those that it was made of. Gives the old files, renamed to `.deleted`, for the
-    /// removal after `file.delete.delay.ms`.
-    pub fn swap(&mut self, mut cleaned: CleanedGroup) -> Result<Vec<PathBuf>, CompactionError> {
+    /// [`Self::begin_swap`] and what follows, for those who need not leave the log's lock in between.
+    pub fn swap(&mut self, cleaned: CleanedGroup) -> Result<Vec<PathBuf>, CompactionError> {
+        let mut ticket = self.begin_swap(cleaned)?;
+        loop {
+            ticket.sync()?;
+            match self.continue_swap(ticket)? {
+                SwapProgress::Sync(next) => ticket = next,
+                SwapProgress::Done(retired) => return Ok(retired),
+            }
+        }
+    }
+
+    /// Begins to put a new segment into the place of those that it was made of.
+    pub fn begin_swap(&mut self, mut cleaned: CleanedGroup) -> Result<SwapTicket, CompactionError> {
         self.health.check(self.segments.directory())?;
         let from = self.segments.all().iter().position(|segment| {
             cleaned.sources.first().is_some_and(|source| source.base_offset == segment.base_offset())
@@ -42,64 +165,97 @@ impl Compaction<'_> {
                     segment.base_offset() == source.base_offset && segment.size() == source.size
                 })
         });
-        // Also for a single segment: it keeps its name, but the list has its size too.
-        if is_same {
-            self.segments.list().forget()?;
-        }
-        let Some(segment) = cleaned.segment.take_if(|_| is_same) else {
+        if !is_same || self.state.swap.is_some() {
             return Err(CompactionError::Superseded);
-        };
-        let (directory, base) = (self.segments.directory(), segment.base_offset());
-        let commit = || -> Result<(), LogError> {
-            for extension in INDEXES {
-                let name = file_name(directory, base, extension);
-                fs::rename(&fs::with_suffix(&name, crate::segment::CLEANED), &fs::with_suffix(&name, SWAP))?;
-            }
-            fs::sync_directory(directory)?;
-            let name = file_name(directory, base, "log");
-            fs::rename(&fs::with_suffix(&name, crate::segment::CLEANED), &fs::with_suffix(&name, SWAP))?;
-            fs::sync_directory(directory)
-        };
-        self.health.cut_short(commit(), directory, "cannot start replacing the compacted segments")?;
-        // After an error from here on, there are files of both versions. Only opening the log again can repair that.
-        let others: Vec<Offset> = cleaned.sources[1..].iter().map(|source| source.base_offset).collect();
-        let removed = finish(directory, base, &others)
-            .and_then(|removed| Ok((removed, Segment::open(directory, base)?)));
-        let (removed, new) =
-            self.health.cut_short(removed, directory, "replacing the compacted segments was interrupted")?;
-        self.segments.replace(from..to, new)?;
-        Ok(removed)
+        }
+        let directory = Arc::clone(self.segments.directory());
+        let file = fs::open_existing(&directory)?;
+        // Also for a single segment: it keeps its name, but the list has its size too. The first sync makes the removal durable, before
+        // any data file gets another name.
+        let list_hold = Some(self.segments.list().hold_back()?);
+        let base = cleaned.segment.take().ok_or(CompactionError::Superseded)?.base_offset();
+        let offered = INDEXES.iter().try_for_each(|extension| offer(&directory, base, extension));
+        self.health.cut_short(offered, &directory, "cannot start replacing the compacted segments")?;
+        let others = cleaned.sources[1..].iter().map(|source| source.base_offset).collect();
+        let swap = Swap { base, others, next: Step::Commit, retired: Vec::new(), list_hold, _group: cleaned };
+        self.state.swap = Some(Box::new(swap));
+        Ok(SwapTicket { directory, file, health: Arc::clone(self.health), is_synced: false })
+    }
+
+    /// Does the next step, if the ticket was synced.
+    pub fn continue_swap(&mut self, mut ticket: SwapTicket) -> Result<SwapProgress, CompactionError> {
+        // If the log was opened again meanwhile, that has finished the swap or undone it.
+        let is_own = Arc::ptr_eq(&ticket.health, self.health);
+        let swap = self.state.swap.as_mut().filter(|_| is_own).ok_or(CompactionError::Superseded)?;
+        self.health.check(&ticket.directory)?;
+        if std::mem::take(&mut ticket.is_synced) && !swap.is_over() {
+            self.health.cut_short(swap.step(self.segments), &ticket.directory, INTERRUPTED)?;
+        }
+        let over = self.state.swap.take_if(|swap| swap.is_over());
+        Ok(over.map_or(SwapProgress::Sync(ticket), |swap| SwapProgress::Done(swap.retired)))
+    }
+
+    /// Does all remaining steps of a swap, with their syncs. The pass finds it done.
+    pub(crate) fn complete_swap(&mut self) -> Result<(), LogError> {
+        while let Some(swap) = self.state.swap.as_mut().filter(|swap| !swap.is_over()) {
+            let done = fs::sync_directory(self.segments.directory()).and_then(|()| swap.step(self.segments));
+            self.health.cut_short(done, self.segments.directory(), INTERRUPTED)?;
+        }
+        Ok(())
     }
 }
 
-/// The steps behind `.log.swap`. All of them may be done twice.
-fn finish(directory: &Path, base: Offset, others: &[Offset]) -> Result<Vec<PathBuf>, LogError> {
-    let mut removed = Vec::new();
-    let mut retire = |path: PathBuf| -> Result<(), LogError> {
-        if path.exists() {
-            let to = retired_name(&path);
-            fs::rename(&path, &to)?;
-            removed.push(to);
-        }
-        Ok(())
-    };
-    let data = file_name(directory, base, "log");
-    retire(data.clone())?;
-    fs::sync_directory(directory)?;
+/// Renames a new file from `.cleaned` to `.swap`.
+fn offer(directory: &Path, base: Offset, extension: &str) -> Result<(), LogError> {
+    let name = file_name(directory, base, extension);
+    fs::rename(&fs::with_suffix(&name, CLEANED), &fs::with_suffix(&name, SWAP))
+}
+
+/// Gives a new file its final name, unless it has that already.
+fn place(directory: &Path, base: Offset, extension: &str) -> Result<(), LogError> {
+    let name = file_name(directory, base, extension);
+    fs::rename_existing(&fs::with_suffix(&name, SWAP), &name)
+}
+
+/// Renames an old file to `.deleted`, if it is there.
+fn retire(
+    directory: &Path,
+    base: Offset,
+    extension: &str,
+    retired: &mut Vec<PathBuf>,
+) -> Result<(), LogError> {
+    let path = file_name(directory, base, extension);
+    if path.exists() {
+        let to = retired_name(&path);
+        fs::rename(&path, &to)?;
+        retired.push(to);
+    }
+    Ok(())
+}
+
+/// Retires the old segments after the first one, and puts the new indexes in place.
+fn retire_others(
+    directory: &Path,
+    base: Offset,
+    others: &[Offset],
+    retired: &mut Vec<PathBuf>,
+) -> Result<(), LogError> {
     for other in others {
-        retire(file_name(directory, *other, "log"))?;
-        for extension in INDEXES {
-            retire(file_name(directory, *other, extension))?;
+        for extension in ["log"].iter().chain(&INDEXES) {
+            retire(directory, *other, extension, retired)?;
         }
     }
-    for extension in INDEXES {
-        let name = file_name(directory, base, extension);
-        fs::rename_existing(&fs::with_suffix(&name, SWAP), &name)?;
-    }
+    INDEXES.iter().try_for_each(|extension| place(directory, base, extension))
+}
+
+/// The steps behind `.log.swap`, for a log that is not open. All of them may be done twice. Opening the log removes the old files.
+fn finish(directory: &Path, base: Offset, others: &[Offset]) -> Result<(), LogError> {
+    retire(directory, base, "log", &mut Vec::new())?;
     fs::sync_directory(directory)?;
-    fs::rename_existing(&fs::with_suffix(&data, SWAP), &data)?;
+    retire_others(directory, base, others, &mut Vec::new())?;
     fs::sync_directory(directory)?;
-    Ok(removed)
+    place(directory, base, "log")?;
+    fs::sync_directory(directory)
 }
 
 /// Finishes the swaps that a crash has cut, before a log is opened. `swaps` are the base offsets of `.log.swap` files, `data`

@@ -8,7 +8,7 @@ use ottla_ids::{LeaderEpoch, Offset};
 use ottla_wire::records::{BatchBuilder, BatchOptions, Batches};
 use uuid::Uuid;
 
-use crate::compaction::{CompactionError, OffsetMap, compact};
+use crate::compaction::{CompactionError, OffsetMap, SwapProgress, compact};
 use crate::config::LogConfig;
 use crate::error::LogError;
 use crate::fs::faults::note;
@@ -270,9 +270,18 @@ impl Run {
         let log = self.log()?;
         let Some(plan) = log.compaction().plan(first_dirty.map(Offset), now_ms)? else { return Ok(()) };
         let mut map = OffsetMap::with_budget(slots * crate::compaction::SLOT_BYTES);
+        let mut turn = slots;
         let result = compact(&plan, &mut map, &mut |_| true, &mut |group| {
-            let removed = log.compaction().swap(group)?;
-            Ok(remove_files(&removed)?)
+            let mut ticket = self.log()?.compaction().begin_swap(group)?;
+            loop {
+                turn += 1;
+                self.use_during_swap(turn)?;
+                ticket.sync()?;
+                match self.log()?.compaction().continue_swap(ticket)? {
+                    SwapProgress::Sync(next) => ticket = next,
+                    SwapProgress::Done(removed) => return Ok(remove_files(&removed)?),
+                }
+            }
         });
         match result {
             Ok(report) => {
@@ -280,7 +289,28 @@ impl Run {
                 Ok(())
             }
             Err(CompactionError::Log(error)) => Err(error),
+            Err(CompactionError::Superseded) => Ok(()),
             Err(error) => panic!("{error}"),
+        }
+    }
+
+    /// What others do while a swap has left the log's lock.
+    fn use_during_swap(&mut self, turn: usize) -> Result<(), LogError> {
+        let known = fold(records(&self.attempt, 0, self.attempt.end));
+        assert_eq!(fold(content(self.log()?).unwrap().into_iter()), known, "turn {turn}");
+        match turn % 11 {
+            1 | 7 => {
+                self.append(1, turn)?;
+                self.settle();
+                self.log()?.roll()
+            }
+            3 => self.carry_out(Step::Flush).map(|()| self.settle()),
+            10 => {
+                self.append(2, turn)?;
+                self.settle();
+                self.truncate(1).map(|()| self.settle())
+            }
+            _ => Ok(()),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Appends batches, and begins new segments.
 
 use bytes::Bytes;
+use ottla_files::waits::SyncUnderLock;
 use ottla_ids::{LeaderEpoch, Offset};
 use ottla_wire::records::{BatchHeader, BatchSlices};
 
@@ -99,6 +100,7 @@ impl Log {
         let epochs_before = self.epochs.len();
         let Self { segments, epochs, producers, flushes, config, .. } = self;
         if let Err(error) = batches.note(position, config, segments, epochs, producers, flushes) {
+            let _allowed = SyncUnderLock::Truncation.allow();
             let undone = self.truncation().undo_append(position, first_offset, epochs_before);
             self.producers.set_high_watermark(self.high_watermark);
             // Whatever the reason, a log that cannot be taken back is not a good prefix any more.
@@ -133,6 +135,7 @@ impl Log {
             return Ok(());
         }
         if self.flushes.must_flush_before_roll(offset) {
+            let _allowed = SyncUnderLock::RollAfterTruncation.allow();
             self.flush()?;
         }
         if self.snapshots.is_due(&self.producers) {
@@ -144,6 +147,7 @@ impl Log {
             self.health.cut_short(undone, self.directory(), "cannot remove an incomplete segment")?;
             return Err(error);
         }
+        self.flushes.note_new_segment();
         self.segments.list().update()
     }
 }

@@ -119,6 +119,62 @@ mod tests {
     }
 
     #[test]
+    fn a_new_segment_leaves_the_sync_of_its_name_to_the_flush() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut log = flushed_log(&directory);
+        append(&mut log, 0);
+        assert!(synced_by(|| log.roll().unwrap()).is_empty());
+        append(&mut log, 0);
+        assert_eq!(synced_by(|| log.flush().unwrap()).last().unwrap(), "t-0");
+    }
+
+    /// On ext4, the next roll would wait while the whole file is sent to the disk.
+    #[test]
+    fn a_new_data_file_is_not_truncated() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut log = flushed_log(&directory);
+        watch(Watcher::default());
+        log.roll().unwrap();
+        assert!(!unwatch().made.iter().any(|change| matches!(change, Made::Length(..))));
+    }
+
+    /// A snapshot would make the flush sync the directory anyway.
+    #[test]
+    fn the_name_of_a_new_segment_without_a_snapshot_is_synced_too() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut log = flushed_log(&directory);
+        let append_as = |log: &mut Log, producer_id| {
+            let options =
+                BatchOptions { producer_id, producer_epoch: 0, base_sequence: 0, ..Default::default() };
+            let mut builder = BatchBuilder::new(options);
+            builder.add(5, None, None, &[]).unwrap();
+            log.append_as_leader(&mut BytesMut::from(&builder.finish().unwrap()[..]), LeaderEpoch(0), 5)
+                .unwrap();
+        };
+        (0..200).for_each(|producer_id| append_as(&mut log, producer_id));
+        log.roll().unwrap();
+        append_as(&mut log, 200);
+        log.flush().unwrap();
+        log.roll().unwrap();
+        append_as(&mut log, 201);
+        assert_eq!(synced_by(|| log.flush().unwrap()), ["00000000000000000202.log", "t-0"]);
+    }
+
+    #[test]
+    fn a_new_segment_does_not_make_retention_sync_under_the_lock() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut log = flushed_log(&directory);
+        log.roll().unwrap();
+        log.increment_log_start_offset(Offset(1)).unwrap();
+        let mut ticket = log.begin_deletion(5, Offset(1)).unwrap().unwrap();
+        ticket.sync().unwrap();
+        append(&mut log, 0);
+        log.roll().unwrap();
+        assert!(synced_by(|| assert!(!log.finish_deletion(ticket).unwrap().is_empty())).is_empty());
+        assert!(log.directory().join(crate::segment_list::NAME).exists());
+    }
+
+    #[test]
     fn a_new_epoch_is_synced_without_the_lock_and_also_by_a_flush_that_overtakes() {
         let directory = tempfile::tempdir().unwrap();
         let mut log = flushed_log(&directory);

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use ottla_files::waits::SyncUnderLock;
 use ottla_ids::Offset;
 
 use super::Log;
@@ -24,6 +25,7 @@ impl Log {
         if offset <= self.log_start_offset() && offset <= self.segments.first_base_offset() {
             return self.truncate_fully_and_start_at(offset);
         }
+        let _allowed = SyncUnderLock::Truncation.allow();
         self.begin_cut(offset)?;
         let result = self.truncation().cut_to(offset);
         self.health.fatal(result)?;
@@ -34,6 +36,7 @@ impl Log {
 
     /// Deletes all records; the log starts again at an offset.
     pub fn truncate_fully_and_start_at(&mut self, offset: Offset) -> Result<(), LogError> {
+        let _allowed = SyncUnderLock::Truncation.allow();
         self.begin_cut(offset.min(self.end_offset()))?;
         let result = self.truncation().start_at(offset);
         self.health.fatal(result)?;
@@ -44,6 +47,7 @@ impl Log {
     /// A compaction that is under way must not bring back what is cut.
     fn begin_cut(&mut self, offset: Offset) -> Result<(), LogError> {
         self.health.check(self.directory())?;
+        self.compaction().complete_swap()?;
         self.generation += 1;
         self.compaction.note_cut(offset);
         Ok(())
@@ -62,7 +66,7 @@ impl Log {
     ) -> Result<Vec<PathBuf>, LogError> {
         let Some(mut ticket) = self.begin_deletion(now_ms, high_watermark)? else { return Ok(Vec::new()) };
         ticket.sync()?;
-        self.finish_deletion(&ticket)
+        self.finish_deletion(ticket)
     }
 
     /// Chooses the segments that time, size or the log's start have passed. None: there are none.
@@ -81,8 +85,11 @@ impl Log {
     }
 
     /// Takes out the chosen segments; their files are renamed, for removal after `file.delete.delay.ms`. If the log was truncated in the
-    /// meantime, or compaction has replaced them, they wait for the next time.
-    pub fn finish_deletion(&mut self, ticket: &DeletionTicket) -> Result<Vec<PathBuf>, LogError> {
+    /// meantime, or compaction replaces segments or has replaced these, they wait for the next time.
+    pub fn finish_deletion(&mut self, ticket: DeletionTicket) -> Result<Vec<PathBuf>, LogError> {
+        if self.compaction.is_swapping() {
+            return Ok(Vec::new());
+        }
         self.retention().finish_deletion(ticket)
     }
 

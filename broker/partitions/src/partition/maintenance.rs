@@ -79,7 +79,7 @@ impl Maintenance<'_> {
                 let synced = sync(&mut ticket);
                 state = self.partition.lock();
                 let Some(log) = &mut state.log else { return Vec::new() };
-                deleted = synced.and_then(|()| log.finish_deletion(&ticket));
+                deleted = synced.and_then(|()| log.finish_deletion(ticket));
             }
             Err(error) => deleted = Err(error),
         }
