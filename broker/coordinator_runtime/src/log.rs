@@ -182,6 +182,7 @@ async fn committed_to(
         written_bytes: 0,
         work_bytes: 0,
         is_flush_due: false,
+        is_committed: false,
     };
     while !is_resigned() {
         let waiter = Waiter::new(1);

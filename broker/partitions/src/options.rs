@@ -36,6 +36,8 @@ pub struct ReplicaOptions {
     pub replica_socket_timeout_ms: u64,
     /// How long a fetcher appends the records of one response itself, before it leaves the rest to other threads. Not a property: 50 ms.
     pub fetcher_append_ms_max: u64,
+    /// If an append takes so long, the next ones to its log directory leave the work threads. Not a property: 20 ms.
+    pub slow_append_ms_min: u64,
     /// `num.recovery.threads.per.data.dir`. Default 2.
     pub recovery_threads: usize,
     /// `replica.high.watermark.checkpoint.interval.ms`. Default 5 s.
@@ -72,6 +74,7 @@ impl ReplicaOptions {
             replica_fetch_backoff_ms: 1_000,
             replica_socket_timeout_ms: 30_000,
             fetcher_append_ms_max: 50,
+            slow_append_ms_min: 20,
             recovery_threads: 2,
             high_watermark_checkpoint_ms: 5_000,
             recovery_point_checkpoint_ms: 60_000,

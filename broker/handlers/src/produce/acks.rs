@@ -42,7 +42,7 @@ impl Acks {
         if waits_for_disk {
             self.open.push(open(true));
         }
-        if self.required == -1 {
+        if self.required == -1 && !appended.is_committed {
             self.open.push(open(false));
         }
     }

@@ -2,10 +2,11 @@
 //!
 //! Logs take turns in the order in which they became due, so no setting of a topic can keep the others from being compacted. Among
 //! those that became due together, the ones that have reached `max.compaction.lag.ms` come first, then the largest uncompacted
-//! part. A pass reads and writes without the partition's lock and takes it only to replace segments. If a log cannot be
+//! part. A pass reads and writes without the partition's lock and takes it only to rename files. If a log cannot be
 //! compacted, the broker logs its name, counts it and does not try again until it restarts. The other logs are still compacted.
 
 use std::collections::{HashMap, HashSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
@@ -14,7 +15,8 @@ use ottla_ids::Offset;
 use ottla_link::Clock;
 use ottla_link::control_runtime::on_disk;
 use ottla_log::compaction::{
-    Cleanable, CompactionError, CompactionPlan, CompactionReport, OffsetMap, compact,
+    Cleanable, CleanedGroup, CompactionError, CompactionPlan, CompactionReport, OffsetMap, SwapProgress,
+    compact,
 };
 use ottla_log::directory;
 use parking_lot::Mutex;
@@ -260,10 +262,7 @@ impl Cleaner {
             !self.stop.is_cancelled()
         };
         let mut swap = |group| {
-            let mut state = partition.lock();
-            let log = state.log.as_mut().ok_or(CompactionError::Superseded)?;
-            let old = log.compaction().swap(group)?;
-            drop(state);
+            let old = Self::swap(partition, group)?;
             self.manager.directories().delete_later(
                 self.manager.shared(),
                 partition.rules().file_delete_delay_ms(),
@@ -275,6 +274,25 @@ impl Cleaner {
         let mut state = partition.lock();
         let log = state.log.as_mut().ok_or(CompactionError::Superseded)?;
         Ok(log.compaction().finish(plan, &report).map(|next| (next, report)))
+    }
+
+    /// Returns the old files. Appends and fetches go on during the syncs.
+    fn swap(partition: &Partition, group: CleanedGroup) -> Result<Vec<PathBuf>, CompactionError> {
+        let mut ticket = partition
+            .lock()
+            .log
+            .as_mut()
+            .ok_or(CompactionError::Superseded)?
+            .compaction()
+            .begin_swap(group)?;
+        loop {
+            ticket.sync()?;
+            let mut state = partition.lock();
+            match state.log.as_mut().ok_or(CompactionError::Superseded)?.compaction().continue_swap(ticket)? {
+                SwapProgress::Sync(next) => ticket = next,
+                SwapProgress::Done(old) => return Ok(old),
+            }
+        }
     }
 
     fn plan(

@@ -1,5 +1,6 @@
 //! Periodic work for all partitions: one task each for lag, checkpoints, retention and deletion, and for the group commit of
-//! `flush.messages=1`. Disk work runs on blocking threads. `cleaner` compacts logs.
+//! `flush.messages=1`. Disk work runs on blocking threads, and each log directory has its own tasks for it, so that a disk that hangs
+//! does not stop the work on the others. `cleaner` compacts logs.
 
 mod cleaner;
 
@@ -46,20 +47,32 @@ pub fn start(manager: &Arc<ReplicaManager>, tracker: &TaskTracker, stop: &Cancel
     let options = manager.shared().options.clone();
     let tick_ms = (options.replica_lag_time_ms_max / LAG_CHECKS_PER_LAG_TIME).clamp(1, TICK_MS_MAX);
     every(manager, tracker, stop, tick_ms, ReplicaManager::tick);
-    every_on_disk(manager, tracker, stop, options.high_watermark_checkpoint_ms, |manager| {
-        manager.checkpointer().write_high_watermarks();
-    });
-    every_on_disk(manager, tracker, stop, options.recovery_point_checkpoint_ms, |manager| {
-        // Writes the recovery points as well, if replicas were deleted.
-        if manager.checkpointer().forget_all_stale() {
-            manager.checkpointer().write_recovery_points();
-        }
-    });
-    every_on_disk(manager, tracker, stop, options.retention_check_ms, |manager| {
+    every_in_each_directory(
+        manager,
+        tracker,
+        stop,
+        options.high_watermark_checkpoint_ms,
+        |manager, log_dir| {
+            manager.checkpointer_of(log_dir).write_high_watermarks();
+        },
+    );
+    every_in_each_directory(
+        manager,
+        tracker,
+        stop,
+        options.recovery_point_checkpoint_ms,
+        |manager, log_dir| {
+            // Writes the recovery points as well, if replicas were deleted.
+            if manager.checkpointer_of(log_dir).forget_all_stale() {
+                manager.checkpointer_of(log_dir).write_recovery_points();
+            }
+        },
+    );
+    every_in_each_directory(manager, tracker, stop, options.retention_check_ms, |manager, log_dir| {
         if !manager.cleans_up() {
             return;
         }
-        for partition in manager.partitions() {
+        for partition in manager.partitions_in(log_dir) {
             let files = partition.maintenance().enforce_retention(Clock::steady_wall_ms());
             manager.directories().delete_later(
                 manager.shared(),
@@ -68,14 +81,19 @@ pub fn start(manager: &Arc<ReplicaManager>, tracker: &TaskTracker, stop: &Cancel
             );
         }
     });
-    every_on_disk(manager, tracker, stop, DELETION_CHECK_MS, |manager| {
-        for path in manager.delete_due() {
+    every_in_each_directory(manager, tracker, stop, DELETION_CHECK_MS, |manager, log_dir| {
+        let now_ms = manager.shared().grant.clock().monotonic_ms();
+        for path in manager.directories().take_due_in(log_dir.path(), now_ms) {
             crate::directories::remove(&path);
         }
-        manager.directories().measure_room();
-        manager.directories().clear_without_space();
-        manager.bring_back();
+        if !log_dir.is_offline() {
+            log_dir.check();
+            log_dir.measure_room();
+        }
+        // Appends that are refused for want of room are logged again.
+        log_dir.clear_without_space();
     });
+    every_on_disk(manager, tracker, stop, DELETION_CHECK_MS, ReplicaManager::bring_back);
     every_on_disk(manager, tracker, stop, SURPLUS_CHECK_MS, |manager| {
         let now_ms = manager.shared().grant.now().ms;
         for partition in manager.partitions() {
@@ -86,8 +104,8 @@ pub fn start(manager: &Arc<ReplicaManager>, tracker: &TaskTracker, stop: &Cancel
     moves::start(manager, tracker, stop);
     tracker.spawn(backlog::run(Arc::clone(manager), stop.clone()));
     tracker.spawn(checkpoint_cuts(Arc::clone(manager), stop.clone()));
-    tracker.spawn(flush_by_time(Arc::clone(manager), stop.clone()));
     for log_dir in manager.directories().all() {
+        tracker.spawn(flush_by_time(Arc::clone(manager), Arc::clone(log_dir), stop.clone()));
         let (manager, log_dir, stop) = (Arc::clone(manager), Arc::clone(log_dir), stop.clone());
         tracker.spawn(async move {
             tokio::select! {
@@ -118,7 +136,7 @@ async fn checkpoint_cuts(manager: Arc<ReplicaManager>, stop: CancellationToken) 
 }
 
 /// `flush.ms`, and rest for logs that nobody appends to.
-async fn flush_by_time(manager: Arc<ReplicaManager>, stop: CancellationToken) {
+async fn flush_by_time(manager: Arc<ReplicaManager>, log_dir: Arc<LogDir>, stop: CancellationToken) {
     let mut timer = timer(FLUSH_CHECK_MS);
     let mut rounds = 0_u64;
     loop {
@@ -127,10 +145,10 @@ async fn flush_by_time(manager: Arc<ReplicaManager>, stop: CancellationToken) {
             _ = timer.tick() => {}
         }
         rounds += 1;
-        let manager = Arc::clone(&manager);
+        let (manager, log_dir) = (Arc::clone(&manager), Arc::clone(&log_dir));
         let round = on_disk(move || {
             let now_ms = Clock::wall_ms();
-            for partition in manager.partitions() {
+            for partition in manager.partitions_in(&log_dir) {
                 partition.flusher().flush_if_due(now_ms);
                 if rounds.is_multiple_of(REST_CHECK_ROUNDS) {
                     partition.maintenance().rest_if_idle();
@@ -162,12 +180,25 @@ fn every(
     });
 }
 
+fn every_in_each_directory(
+    manager: &Arc<ReplicaManager>,
+    tracker: &TaskTracker,
+    stop: &CancellationToken,
+    period_ms: u64,
+    work: fn(&ReplicaManager, &Arc<LogDir>),
+) {
+    for log_dir in manager.directories().all() {
+        let log_dir = Arc::clone(log_dir);
+        every_on_disk(manager, tracker, stop, period_ms, move |manager| work(manager, &log_dir));
+    }
+}
+
 fn every_on_disk(
     manager: &Arc<ReplicaManager>,
     tracker: &TaskTracker,
     stop: &CancellationToken,
     period_ms: u64,
-    work: fn(&ReplicaManager),
+    work: impl Fn(&ReplicaManager) + Clone + Send + 'static,
 ) {
     let (manager, stop) = (Arc::clone(manager), stop.clone());
     tracker.spawn(async move {
@@ -178,7 +209,7 @@ fn every_on_disk(
                 () = stop.cancelled() => return,
                 _ = timer.tick() => {}
             }
-            let manager = Arc::clone(&manager);
+            let (manager, work) = (Arc::clone(&manager), work.clone());
             if let Err(error) = on_disk(move || work(&manager)).await {
                 tracing::error!(%error, "background work on logs failed unexpectedly");
             }

@@ -11,6 +11,7 @@ use ottla_log::LogError;
 use parking_lot::Mutex;
 use rustix::fs::Access;
 
+use super::append_pace::AppendPace;
 use super::checkpoints::{Checkpoints, StaleNames};
 use super::disk_turns::DiskTurns;
 use crate::shared::WorkQueue;
@@ -47,6 +48,7 @@ pub struct LogDir {
     pub sync_queue: WorkQueue<()>,
     /// Followers that wait for this disk take turns, so that they need only a few threads.
     pub(crate) follower_turns: DiskTurns,
+    pub(crate) append_pace: AppendPace,
     /// What the checkpoints may still say of replicas that are gone.
     pub stale_names: Mutex<StaleNames>,
     /// Its checkpoint files.
@@ -70,6 +72,7 @@ impl LogDir {
             partitions: AtomicUsize::new(0),
             sync_queue: WorkQueue::default(),
             follower_turns: DiskTurns::default(),
+            append_pace: AppendPace::default(),
             stale_names: Mutex::default(),
             checkpoints,
         })

@@ -6,7 +6,9 @@
 //! | `loading` | opens all logs at the start |
 //! | `checkpoints` | the checkpoint files; closes all logs |
 //! | `disk_turns` | lets topics take turns with work that waits for a disk |
+//! | `append_pace` | notices when appends wait for a disk |
 
+mod append_pace;
 pub(crate) mod checkpoints;
 pub(crate) mod disk_turns;
 pub(crate) mod loading;
@@ -417,9 +419,14 @@ impl Directories {
 
     /// Takes out what is due.
     pub fn take_due(&self, now_ms: u64) -> Vec<PathBuf> {
+        self.take_due_in(Path::new(""), now_ms)
+    }
+
+    /// The same in one log directory.
+    pub(crate) fn take_due_in(&self, log_dir: &Path, now_ms: u64) -> Vec<PathBuf> {
         let mut deletions = self.deletions.lock();
-        let (due, later) =
-            std::mem::take(&mut *deletions).into_iter().partition(|deletion| deletion.due_ms <= now_ms);
+        let is_due = |deletion: &Deletion| deletion.due_ms <= now_ms && deletion.path.starts_with(log_dir);
+        let (due, later) = std::mem::take(&mut *deletions).into_iter().partition(is_due);
         *deletions = later;
         let due: Vec<Deletion> = due;
         due.into_iter().map(|deletion| deletion.path).collect()
@@ -470,21 +477,6 @@ impl Directories {
     pub fn check_cordons(&self, cordoned: &str) -> Result<(), String> {
         let known: Vec<PathBuf> = self.configured().map(|log_dir| log_dir.path().to_owned()).collect();
         check_cordons(&known, cordoned)
-    }
-
-    /// Appends that are refused for want of room are logged again.
-    pub fn clear_without_space(&self) {
-        for log_dir in &self.all {
-            log_dir.clear_without_space();
-        }
-    }
-
-    /// Asks the system how much room is left in each, and whether it is still there.
-    pub fn measure_room(&self) {
-        for log_dir in self.all.iter().filter(|log_dir| !log_dir.is_offline()) {
-            log_dir.check();
-            log_dir.measure_room();
-        }
     }
 
     /// Where a replica lies that has no open log. None: nowhere, or another replica of its name has that place now.

@@ -11,15 +11,15 @@ use ottla_ids::Offset;
 use parking_lot::{Mutex, RwLock};
 
 use super::{ReplicaManager, Topics};
-use crate::directories::Directories;
 use crate::directories::checkpoints::{CheckpointFile, Checkpointed, Checkpoints, Entry, is_written};
 use crate::directories::loading::FoundLogs;
+use crate::directories::log_dir::LogDir;
 use crate::partition::Partition;
 
 /// Writes checkpoints. It blocks on the disk and takes the locks of partitions.
 #[derive(Debug)]
 pub struct Checkpointer<'a> {
-    directories: &'a Directories,
+    log_dirs: &'a [Arc<LogDir>],
     topics: &'a RwLock<Topics>,
     found: &'a Mutex<FoundLogs>,
 }
@@ -27,7 +27,12 @@ pub struct Checkpointer<'a> {
 impl ReplicaManager {
     /// To write checkpoints.
     pub fn checkpointer(&self) -> Checkpointer<'_> {
-        Checkpointer { directories: &self.directories, topics: &self.topics, found: &self.found }
+        Checkpointer { log_dirs: self.directories.all(), topics: &self.topics, found: &self.found }
+    }
+
+    /// To write those of one log directory, without waiting for another.
+    pub(crate) fn checkpointer_of<'a>(&'a self, log_dir: &'a Arc<LogDir>) -> Checkpointer<'a> {
+        Checkpointer { log_dirs: std::slice::from_ref(log_dir), ..self.checkpointer() }
     }
 }
 
@@ -45,7 +50,7 @@ impl Checkpointer<'_> {
 
     /// To be called after logs were truncated. What is appended there since is new to the compaction, also after a restart.
     pub(crate) fn lower_cleaner_offsets(&self) {
-        for log_dir in self.directories.all().iter().filter(|dir| !dir.is_offline()) {
+        for log_dir in self.log_dirs.iter().filter(|dir| !dir.is_offline()) {
             let lower = |offsets: &mut HashMap<(String, i32), Offset>| {
                 for partition in self.partitions() {
                     let name = (partition.topic().to_string(), partition.index());
@@ -63,13 +68,13 @@ impl Checkpointer<'_> {
     /// Sees to it that no checkpoint has the offsets of a deleted replica of this name. False: one still may.
     pub fn forget_stale(&self, topic: &str, index: i32) -> bool {
         let name = (topic.to_owned(), index);
-        let log_dirs = self.directories.all();
+        let log_dirs = self.log_dirs;
         !log_dirs.iter().any(|dir| dir.stale_names.lock().contains(&name)) || self.forget_all_stale()
     }
 
     /// The same for all deleted replicas. A timer does this too, because most names never return and would fill the memory.
     pub fn forget_all_stale(&self) -> bool {
-        let log_dirs = self.directories.all();
+        let log_dirs = self.log_dirs;
         let stale: Vec<_> = log_dirs.iter().map(|dir| dir.stale_names.lock().to_map()).collect();
         if stale.iter().all(HashMap::is_empty) {
             return true;
@@ -94,7 +99,7 @@ impl Checkpointer<'_> {
 
     fn write(&self, file: fn(&Checkpoints) -> &CheckpointFile, offset: fn(&Checkpointed) -> Offset) -> bool {
         let mut are_written = true;
-        for log_dir in self.directories.all().iter().filter(|dir| !dir.is_offline()) {
+        for log_dir in self.log_dirs.iter().filter(|dir| !dir.is_offline()) {
             let entries = || {
                 let partitions = self.partitions();
                 let entry = |partition: &Arc<Partition>| {

@@ -237,6 +237,11 @@ impl ReplicaManager {
         self.topics.read().partitions()
     }
 
+    /// Those in one log directory. It takes no partition's lock.
+    pub(crate) fn partitions_in(&self, log_dir: &Arc<LogDir>) -> impl Iterator<Item = Arc<Partition>> {
+        self.partitions().into_iter().filter(|partition| partition.is_in(log_dir))
+    }
+
     /// Where a broker listens for other brokers.
     pub fn broker_endpoint(&self, broker: BrokerId) -> Option<(String, u16)> {
         let image = self.image.load();

@@ -110,11 +110,12 @@ impl Follower<'_> {
         })
     }
 
-    /// Whether [`Self::append`] would change more than the page cache, and could wait for the disk.
+    /// Whether [`Self::append`] could wait for the disk: it would change more than the page cache, or the disk is slow.
     pub(crate) fn needs_disk(&self, records: &[u8], leader_log_start: Offset) -> bool {
         let (state, shared) = (&mut *self.partition.lock(), &self.partition.shared);
         let Some(log) = &mut state.log else { return false };
         shared.early_rolls.decide(log, records, &shared.grant, &mut state.early_roll_ms)
+            || (!records.is_empty() && state.log_dir.append_pace.is_slow(shared.grant.clock().monotonic_ms()))
             || (log_start(log, state.tier.as_deref()) < leader_log_start
                 && leader_log_start <= log.end_offset())
     }
@@ -144,7 +145,12 @@ impl Follower<'_> {
         let room = state.log_dir.take_room(records.len());
         let Some(log) = &mut state.log else { return Err(FollowError::Offline) };
         if !records.is_empty() {
-            if let Err(error) = room.and_then(|()| log.append_as_follower(records, leader_epoch)) {
+            let shared = &self.partition.shared;
+            let began_ms = shared.grant.clock().monotonic_ms();
+            let appended = room.and_then(|()| log.append_as_follower(records, leader_epoch));
+            let ended_ms = shared.grant.clock().monotonic_ms();
+            state.log_dir.append_pace.note(began_ms, ended_ms, shared.options.slow_append_ms_min);
+            if let Err(error) = appended {
                 let refused = FollowError::Refused(error.to_string());
                 if error.is_storage_fault() {
                     self.partition.broken(state, &error, wakes);

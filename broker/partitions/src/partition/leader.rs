@@ -61,6 +61,8 @@ pub struct AppendedRecords {
     pub work_bytes: u64,
     /// These records have reached `flush.messages`: the producer waits for the leader's disk.
     pub is_flush_due: bool,
+    /// The append itself has committed them, because no other replica is in sync: nobody has to call [`Leader::await_ack`].
+    pub is_committed: bool,
 }
 
 /// State of an append with acks=all.
@@ -247,7 +249,8 @@ impl Leader<'_> {
     ) -> Result<AppendedRecords, ProduceRefusal> {
         let leader_epoch = state.machine.leader_epoch();
         let is_other_epoch = mode.leader_epoch_required.is_some_and(|required| required != leader_epoch);
-        if !state.machine.is_leader() || is_other_epoch || !self.partition.shared.grant.now().has_lease() {
+        let began = self.partition.shared.grant.now();
+        if !state.machine.is_leader() || is_other_epoch || !began.has_lease() {
             return Err(state.not_leader());
         }
         if self.partition.is_read_only() {
@@ -285,7 +288,10 @@ impl Leader<'_> {
         let bytes = records.len();
         let open_work_bytes = if log.is_resting() { OPEN_WORK_BYTES } else { 0 };
         let mut append = || log.append_as_leader(records, leader_epoch, mode.now_ms);
-        let appended = if rolls { aside(append) } else { append() };
+        let pace = &state.log_dir.append_pace;
+        let appended = if rolls || pace.is_slow(began.ms) { aside(append) } else { append() };
+        let now = shared.grant.now();
+        pace.note(began.ms, now.ms, shared.options.slow_append_ms_min);
         let info = match appended {
             Ok(info) => info,
             Err(error) => return Err(self.refuse_append(state, error, wakes)),
@@ -310,6 +316,8 @@ impl Leader<'_> {
             written_bytes: if info.is_duplicate { 0 } else { bytes },
             work_bytes: if rolls { ROLL_WORK_BYTES } else { open_work_bytes },
             is_flush_due: !info.is_duplicate && self.partition.flusher().is_flush_due(state),
+            is_committed: AckState::Done
+                == state.machine.ack_state(now, leader_epoch, info.last_offset).into(),
         })
     }
 

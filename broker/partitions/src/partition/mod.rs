@@ -17,6 +17,7 @@
 //! | `flush` | `Flusher` brings records to the disk |
 //! | `maintenance` | `Maintenance` applies retention and releases memory |
 //! | `moves` | `Move` copies the log to another directory |
+//! | `lock` | the lock, under which nobody may sync |
 //! | `waiting` | the requests that wait for the partition |
 //! | `refused_batches` | batches that producers have to send again before the next ones |
 //! | `view` | the state for describe requests and metrics |
@@ -26,6 +27,7 @@ mod delete_records;
 pub(crate) mod flush;
 pub(crate) mod follower;
 pub(crate) mod leader;
+mod lock;
 pub(crate) mod maintenance;
 pub(crate) mod moves;
 pub(crate) mod read;
@@ -42,7 +44,6 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use arc_swap::ArcSwap;
 use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
-use ottla_link::Lock;
 use ottla_link::simulation::{Rule, is_off};
 use ottla_log::{Log, LogError};
 use ottla_metadata::config::SchemaValidation;
@@ -50,10 +51,10 @@ use ottla_metadata::image::{INTERRUPTED_DIRECTORY, LOST_DIRECTORY, PartitionImag
 use ottla_proto::tier::Recovered;
 use ottla_replica::{Assignment, Effect, Effects, Input, PartitionMachine, Rivals};
 use ottla_wire::error_code::ErrorCode;
-use parking_lot::MutexGuard;
 use uuid::Uuid;
 
 use self::leader::is_lease_long_over;
+use self::lock::{Locked, PartitionLock};
 use self::moves::Moving;
 use self::refused_batches::RefusedBatches;
 use self::traffic::PartitionTraffic;
@@ -194,7 +195,9 @@ pub struct Partition {
     flushed_ms: AtomicI64,
     /// What the store had of it when this cluster took the place of a lost one.
     pub(crate) recovered: Option<Recovered>,
-    state: Lock<State>,
+    /// The same as in the state, readable without the lock: work for one directory must not wait for a partition in another.
+    log_dir: ArcSwap<LogDir>,
+    state: PartitionLock<State>,
 }
 
 impl Partition {
@@ -250,7 +253,8 @@ impl Partition {
             traffic: Arc::default(),
             flushed_ms: AtomicI64::new(i64::MIN),
             recovered,
-            state: Lock::new(state),
+            log_dir: ArcSwap::new(Arc::clone(&state.log_dir)),
+            state: PartitionLock::new(state),
         }
     }
 
@@ -286,7 +290,18 @@ impl Partition {
 
     /// Where its log lies.
     pub fn log_dir(&self) -> Arc<LogDir> {
-        Arc::clone(&self.state.lock().log_dir)
+        self.log_dir.load_full()
+    }
+
+    /// Whether its log lies in this directory.
+    pub(crate) fn is_in(&self, log_dir: &Arc<LogDir>) -> bool {
+        Arc::ptr_eq(&self.log_dir.load(), log_dir)
+    }
+
+    /// Returns the directory that it was in before.
+    fn set_log_dir(&self, state: &mut State, log_dir: Arc<LogDir>) -> Arc<LogDir> {
+        self.log_dir.store(Arc::clone(&log_dir));
+        std::mem::replace(&mut state.log_dir, log_dir)
     }
 
     /// The topic's settings.
@@ -333,12 +348,12 @@ impl Partition {
         leads && self.shared.grant.is_undisputed()
     }
 
-    pub(crate) fn lock(&self) -> MutexGuard<'_, State> {
+    pub(crate) fn lock(&self) -> Locked<'_, State> {
         self.state.lock()
     }
 
     /// For work that can be left for the next time.
-    pub(super) fn try_lock(&self) -> Option<MutexGuard<'_, State>> {
+    pub(super) fn try_lock(&self) -> Option<Locked<'_, State>> {
         self.state.try_lock()
     }
 
@@ -476,7 +491,7 @@ impl Partition {
     /// For the checkpoints of a log directory; none: the replica has nothing there. Of a log that cannot be used they go on saying
     /// what they said: without its recovery point the next start would cut off what is damaged, and may be the only copy (I29).
     pub fn checkpointed(&self, log_dir: &Arc<LogDir>) -> Option<Checkpointed> {
-        let state = self.lock();
+        let state = self.is_in(log_dir).then(|| self.lock())?;
         if self.is_deleted() || !Arc::ptr_eq(&state.log_dir, log_dir) {
             return None;
         }
@@ -552,7 +567,7 @@ impl Partition {
         state.tier = ReplicaTier::open(&mut log, self.rules().tier(), self.recovered.as_ref());
         state.log = Some(log);
         state.unusable = None;
-        state.log_dir = log_dir;
+        self.set_log_dir(&mut state, log_dir);
         true
     }
 

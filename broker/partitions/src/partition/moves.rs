@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
+use ottla_files::waits::SyncUnderLock;
 use ottla_ids::{LeaderEpoch, Offset};
 use ottla_link::Clock;
 use ottla_log::{Log, LogError, directory};
@@ -275,6 +276,7 @@ impl<'a> Move<'a> {
         mut copy: Box<Log>,
         last_bytes_max: usize,
     ) -> Result<Replaced, CopyEnd> {
+        let _allowed = SyncUnderLock::EndOfMove.allow();
         let (mut state, moving) = (self.partition.lock(), &self.moving);
         if !self.is_wanted(&state) || self.partition.is_deleted() {
             return Err(CopyEnd::Stopped);
@@ -316,7 +318,7 @@ impl<'a> Move<'a> {
         }
         copy.set_config(self.partition.rules().log_config());
         moving.target.partitions.fetch_add(1, Ordering::Relaxed);
-        let old_dir = std::mem::replace(&mut state.log_dir, Arc::clone(&moving.target));
+        let old_dir = self.partition.set_log_dir(&mut state, Arc::clone(&moving.target));
         state.log = Some(copy);
         state.leaving = Some((old, old_dir));
         state.moving = None;
@@ -326,6 +328,7 @@ impl<'a> Move<'a> {
     /// Deletes the replica at its old place after a move. It holds the lock: if somebody deletes the partition now, they wait, and
     /// the name is free when the next topic with this name is created.
     fn leave(&self, directories: &Directories) {
+        let _allowed = SyncUnderLock::EndOfMove.allow();
         let mut state = self.partition.lock();
         if let Some((log, log_dir)) = state.leaving.take() {
             let mut renamed = Renamed::default();

@@ -207,6 +207,7 @@ impl Transactions<'_> {
             written_bytes: 0,
             work_bytes: 0,
             is_flush_due: false,
+            is_committed: false,
         })
     }
 

@@ -53,6 +53,8 @@ impl Broker {
         grant.renew_lease(u64::MAX);
         grant.set_broker_epoch(i64::from(id) * 10);
         let mut options = ReplicaOptions::new(BrokerId(id), vec![dir.path().to_owned()]);
+        // A busy machine must not look like a slow disk.
+        options.slow_append_ms_min = u64::MAX;
         change(&mut options);
         let manager = ReplicaManager::open(options, Arc::new(properties), grant).unwrap();
         Self { manager, sessions: Arc::new(FetchSessions::new(100)), _dir: dir }
@@ -267,6 +269,20 @@ async fn a_fetcher_that_is_out_of_time_leaves_the_appends_to_other_threads() {
     let (one, two, _, stop) =
         pair_with(1, Broker::with(2, |options| options.fetcher_append_ms_max = 0)).await;
     let disk = two.partition(0).log_dir().follower_turns.take_all().await;
+    let appended = one.partition(0).as_leader().append(batch("value"), -1, Clock::wall_ms()).unwrap();
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    assert_eq!(two.partition(0).view().log_end_offset, Offset(0));
+    drop(disk);
+    eventually("the append", || one.partition(0).as_leader().ack_result(&appended) == AckState::Done).await;
+    stop.cancel();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fetcher_leaves_the_appends_to_a_slow_directory_to_other_threads() {
+    let (one, two, _, stop) = pair_with(1, Broker::new(2)).await;
+    let (log_dir, now_ms) = (two.partition(0).log_dir(), two.manager.shared().grant.now().ms);
+    log_dir.append_pace.note(now_ms, now_ms + 600_000, 0);
+    let disk = log_dir.follower_turns.take_all().await;
     let appended = one.partition(0).as_leader().append(batch("value"), -1, Clock::wall_ms()).unwrap();
     tokio::time::sleep(Duration::from_millis(200)).await;
     assert_eq!(two.partition(0).view().log_end_offset, Offset(0));

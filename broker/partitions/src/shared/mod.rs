@@ -14,6 +14,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use ottla_ids::{BrokerId, LeaderEpoch, Offset, PartitionEpoch};
+use ottla_link::control_runtime::aside;
 use ottla_link::{Counter, Grant, Times};
 use ottla_replica::IsrMember;
 use parking_lot::Mutex;
@@ -182,6 +183,8 @@ pub struct ReplicaShared {
 impl ReplicaShared {
     /// With empty queues.
     pub fn new(options: ReplicaOptions, grant: Arc<Grant>) -> Arc<Self> {
+        // Work threads use the logs from now on.
+        ottla_files::waits::step_aside_with(|call| aside(call));
         Arc::new(Self {
             options,
             grant,

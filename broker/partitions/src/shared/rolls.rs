@@ -1,6 +1,6 @@
 //! Limits how often the logs of a broker begin a new segment while the last one is still small.
 //!
-//! A new segment takes several files and a sync on each replica. With `segment.ms=1`, a client could have that for each marker or tiny
+//! A new segment takes several files on each replica. With `segment.ms=1`, a client could have that for each marker or tiny
 //! batch in thousands of partitions. Above the rate, records go into the old segment, and a later append begins the new one.
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,7 +23,7 @@ pub(crate) struct EarlyRolls {
 }
 
 impl EarlyRolls {
-    /// Decides whether the append of these records, which comes next, begins a new segment and so waits for the disk. `last_ms` is when
+    /// Decides whether the append of these records, which comes next, begins a new segment and so can wait for the disk. `last_ms` is when
     /// the log last rolled early, or was opened.
     pub(crate) fn decide(&self, log: &mut Log, records: &[u8], grant: &Grant, last_ms: &mut u64) -> bool {
         match log.roll_for(records) {

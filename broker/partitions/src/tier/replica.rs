@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use ottla_files::waits::SyncUnderLock;
 use ottla_ids::{BrokerId, LeaderEpoch, Offset};
 use ottla_link::Clock;
 use ottla_log::{Log, LogError, TierFile};
@@ -212,6 +213,7 @@ impl ReplicaTier {
         if !self.is_start_known {
             return Ok(());
         }
+        let _allowed = SyncUnderLock::TierIndex.allow();
         self.is_unsaved = true;
         let start = TierIndex::new(self.index.generation(), self.index.log_start_offset()).to_bytes();
         let save_start = |()| match TierFile::Start.read(log.directory()) {
