@@ -10,6 +10,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
+use ottla_files::waits::read_cached;
 use ottla_security::fetch_budgets::Held;
 use ottla_security::recipient::AnswerCharge;
 use ottla_wire::encode::Segment;
@@ -27,6 +28,9 @@ const SLICES_MAX: usize = 64;
 /// Most bytes for one `sendfile(2)`.
 #[cfg(target_os = "linux")]
 const SENDFILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
+/// Before `sendfile(2)`, one byte in so many is looked up in the page cache.
+#[cfg(target_os = "linux")]
+const SAMPLE_BYTES: u64 = 512 * 1024;
 
 /// Bytes of a file to read at a time, for an encrypted socket or from the disk. They stay in memory until the client takes them.
 const CHUNK_BYTES: u64 = 256 * 1024;
@@ -47,6 +51,10 @@ pub(crate) struct Outbox {
     charges: VecDeque<(u64, AnswerCharge)>,
     /// The same for their files.
     open_files: VecDeque<(u64, Held)>,
+    /// The number of written bytes up to which the file range at the front was looked up, and whether it was in the page cache. Asking
+    /// again would mislead, because each miss makes the kernel read that page.
+    #[cfg(target_os = "linux")]
+    looked_up: (u64, bool),
 }
 
 impl Outbox {
@@ -161,9 +169,7 @@ impl Outbox {
             let result = match front {
                 Piece::Memory(_) => self.write_memory(socket),
                 #[cfg(target_os = "linux")]
-                Piece::File(range) if range.length >= SENDFILE_BYTES_MIN && is_cached(range) => {
-                    self.send_file(socket)
-                }
+                Piece::File(range) if range.length >= SENDFILE_BYTES_MIN => self.send_file(socket),
                 Piece::File(_) => {
                     self.load_front().await?;
                     continue;
@@ -199,9 +205,16 @@ impl Outbox {
     fn send_file(&mut self, socket: &TcpStream) -> io::Result<()> {
         let Some(Piece::File(range)) = self.pieces.front() else { return Ok(()) };
         let mut position = range.position;
-        let length = usize::try_from(range.length.min(SENDFILE_BYTES_MAX)).unwrap_or(usize::MAX);
+        if self.looked_up.0 <= self.written_bytes {
+            let length = range.length.min(SENDFILE_BYTES_MAX);
+            let has_byte = |at| read_cached(&range.file, &mut [0], at) != Some(0);
+            self.looked_up = (self.written_bytes + length, is_cached(position, length, has_byte));
+        }
+        let (until, is_cached) = self.looked_up;
+        let length = usize::try_from(until - self.written_bytes).unwrap_or(usize::MAX);
         let written = socket.try_io(tokio::io::Interest::WRITABLE, || {
-            Ok(rustix::fs::sendfile(socket, &*range.file, Some(&mut position), length)?)
+            let mut send = || rustix::fs::sendfile(socket, &*range.file, Some(&mut position), length);
+            Ok(if is_cached { send() } else { ottla_link::control_runtime::aside(send) }?)
         })?;
         if written == 0 {
             // The file is shorter than the range, so the answer cannot be completed.
@@ -259,41 +272,48 @@ fn send_slices(socket: &TcpStream, slices: &[IoSlice<'_>], _has_more: bool) -> i
     socket.try_write_vectored(slices)
 }
 
-/// Other systems cannot tell, so every read goes to a thread that may block.
-#[cfg(not(target_os = "linux"))]
-fn is_cached(_range: &FileRange) -> bool {
-    false
-}
-
-/// Returns whether the end of a range is in the page cache, with a read that does not wait. If it is not, `sendfile`
-/// would block the worker.
+/// Whether `sendfile` will probably find so many bytes of a file in the page cache. It has no flag that keeps it from waiting, so this
+/// takes samples. The ends would prove nothing: the log has just read headers there to find the range.
 #[cfg(target_os = "linux")]
-fn is_cached(range: &FileRange) -> bool {
-    let mut byte = [0u8; 1];
-    let last = range.position + range.length - 1;
-    match rustix::io::preadv2(
-        &*range.file,
-        &mut [io::IoSliceMut::new(&mut byte)],
-        last,
-        rustix::io::ReadWriteFlags::NOWAIT,
-    ) {
-        Ok(_) => true,
-        Err(rustix::io::Errno::AGAIN) => false,
-        // The file system has no RWF_NOWAIT, so there is no way to know.
-        Err(_) => true,
-    }
+fn is_cached(position: u64, length: u64, has_byte: impl Fn(u64) -> bool) -> bool {
+    let samples = length.div_ceil(SAMPLE_BYTES);
+    (0..samples).all(|sample| has_byte(position + length * (2 * sample + 1) / (2 * samples)))
 }
 
+/// What the page cache does not have is read on another thread.
 async fn read_range(range: FileRange) -> io::Result<Bytes> {
-    let length = usize::try_from(range.length).map_err(io::Error::other)?;
-    if range.length <= CHUNK_BYTES && is_cached(&range) {
-        return read_now(&range, length);
+    let mut buffer = vec![0; usize::try_from(range.length).map_err(io::Error::other)?];
+    let cached = read_cached(&range.file, &mut buffer, range.position);
+    if cached == Some(buffer.len()) {
+        return Ok(buffer.into());
     }
-    tokio::task::spawn_blocking(move || read_now(&range, length)).await.map_err(io::Error::other)?
+    let count = cached.unwrap_or(0);
+    let mut read_rest = move || {
+        range.file.read_exact_at(&mut buffer[count..], range.position + count as u64)?;
+        Ok(std::mem::take(&mut buffer).into())
+    };
+    // File systems that cannot tell, such as tmpfs, would otherwise change threads for every response.
+    if cached.is_none() && cfg!(target_os = "linux") {
+        return read_rest();
+    }
+    tokio::task::spawn_blocking(read_rest).await.map_err(io::Error::other)?
 }
 
-fn read_now(range: &FileRange, length: usize) -> io::Result<Bytes> {
-    let mut buffer = vec![0; length];
-    range.file.read_exact_at(&mut buffer, range.position)?;
-    Ok(buffer.into())
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_range_does_not_count_as_cached_because_its_ends_are() {
+        for length in [SENDFILE_BYTES_MIN, SAMPLE_BYTES + 1, 1 << 20, SENDFILE_BYTES_MAX] {
+            let range = 5_000..5_000 + length;
+            assert!(is_cached(range.start, length, |at| range.contains(&at)));
+            assert!(
+                !is_cached(range.start, length, |at| !(range.start + 8_192..range.end - 8_192).contains(&at))
+            );
+        }
+        for hole in (0..3 << 20).step_by(100_000) {
+            assert!(!is_cached(0, 4 << 20, |at| !(hole..hole + SAMPLE_BYTES).contains(&at)), "{hole}");
+        }
+    }
 }
