@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_admin::console::Console;
+use ottla_api::authorization::Operation;
 use ottla_api::context::BrokerContext;
 use ottla_api::network::dynamic_limits;
 use ottla_api::network::{ConnectionContext, ConnectionLimits, Handler, Listener};
@@ -327,8 +328,13 @@ fn accept(
     let handler: Handler = Arc::new(move |client, frame| dispatcher.dispatch(client, frame));
     for (name, listener) in listeners {
         let Some(security) = context.security.listener(&name) else { continue };
+        let broker = Arc::clone(context);
         let shared = Arc::new(ConnectionContext {
             handler: Arc::clone(&handler),
+            may_replicate: Box::new(move |client| {
+                let access = broker.access_of(&client.principal.to_string().into(), &client.host);
+                access.has_cluster(Operation::ClusterAction)
+            }),
             times: Some(context.metrics.requests.clone()),
             security,
             listener: name.into(),

@@ -18,7 +18,7 @@ use ottla_security::holdings::Holding;
 use ottla_security::memory::{Memory, STALL_BYTES, STALL_LOOK};
 use ottla_security::principal_mapping::CertifiedClient;
 use ottla_security::recipient::Recipient;
-use ottla_security::turns::{self, Asker, Turns};
+use ottla_security::turns::{Asker, Turns};
 use ottla_security::{ListenerSecurity, Principal};
 use ottla_wire::api::ApiKey;
 use tokio::io::AsyncWriteExt;
@@ -30,6 +30,7 @@ use tokio_util::sync::CancellationToken;
 use super::authentication::{Admitted, Authentication};
 use super::frame_reader::{FrameError, FrameReader};
 use super::in_flight::{Arrived, Asked, InFlight, is_steady};
+use super::large_requests::{is_large, is_of, large_turn};
 use super::late_requests::LateRequests;
 use super::pace::{Pace, Place, TURN_MAX};
 use super::request_clock::RequestClock;
@@ -56,10 +57,6 @@ const MEMORY_PAUSE: Duration = Duration::from_millis(50);
 const TURN_REQUESTS_MAX: usize = 64;
 /// The same for bytes of answers: they grow with the work that a request causes.
 const TURN_ANSWER_BYTES_MAX: u64 = 64 * 1024;
-/// Requests of this size are worked through beside the runtime, a few at a time.
-const LARGE_BYTES: usize = 32 * 1024;
-/// The same for a Fetch. A follower's first one lists all its partitions, and must not wait behind clients.
-const LARGE_FETCH_BYTES: usize = 8 << 20;
 /// How long a connection that is about to be closed waits for its client to take the last answer.
 const FAREWELL_MAX: Duration = Duration::from_secs(1);
 
@@ -70,6 +67,8 @@ pub type Handler = Arc<dyn Fn(&mut Client, Bytes) -> Answer + Send + Sync>;
 pub struct ConnectionContext {
     /// Answers the requests.
     pub handler: Handler,
+    /// Whether a client has the right to fetch as a follower.
+    pub may_replicate: Box<dyn Fn(&Client) -> bool + Send + Sync>,
     /// Measures how long requests take; `None`: not measured.
     pub times: Option<RequestTimes>,
     /// Name of the listener in upper case.
@@ -169,6 +168,9 @@ pub(crate) async fn serve(
     };
     // Others may need the memory, and closing can take a while.
     (connection.outbox, connection.waiting) = (Outbox::default(), FuturesOrdered::new());
+    // Without this, the next of its client's connections would get the place at once. If they all end after one slow request, they keep
+    // a worker from looking at any socket.
+    connection.finish_turn().await;
     if let Stream::Tls(stream) = &mut stream {
         // Close properly, so that the client can tell this from a lost connection. It does not matter if that fails.
         drop(timeout(FAREWELL_MAX, stream.shutdown()).await);
@@ -301,10 +303,7 @@ impl Connection {
             // Also if the outbox is empty: the last bytes of an answer can still wait in the buffer of TLS.
             let drained = self.outbox.write(&mut write_side).await?;
             self.clock.written(self.outbox.bytes());
-            if matches!(self.turn, Turn::Over(_)) {
-                tokio::task::yield_now().await;
-                self.turn = Turn::Free;
-            }
+            self.finish_turn().await;
             let may_read = self.may_dispatch();
             // No event tells of requests that have already arrived.
             let has_more = self.has_more && may_read;
@@ -365,6 +364,14 @@ impl Connection {
                 () = stopping.cancelled() => return Err(Ending::Stopping),
                 () = tokio::task::yield_now(), if has_more => active_at = Instant::now(),
             }
+        }
+    }
+
+    /// After a turn, lets the runtime look at the other sockets, and only then gives up the place.
+    async fn finish_turn(&mut self) {
+        if matches!(self.turn, Turn::Over(_)) {
+            tokio::task::yield_now().await;
+            self.turn = Turn::Free;
         }
     }
 
@@ -543,8 +550,10 @@ impl Connection {
         self.has_more = true;
         let (mut began, mut ended) = (None, None);
         let mut is_long = false;
+        // A request that ends its connection has used the turn too.
+        let mut outcome = Ok(());
         for _ in 0..TURN_REQUESTS_MAX {
-            if is_long || !self.may_dispatch() || self.outbox.bytes() >= bytes_max {
+            if is_long || outcome.is_err() || !self.may_dispatch() || self.outbox.bytes() >= bytes_max {
                 break;
             }
             let api = self.reader.next_api();
@@ -567,18 +576,22 @@ impl Connection {
                     break;
                 }
             }
-            let Some(frame) = self.reader.next()? else {
+            let frame = self.reader.next().unwrap_or_else(|error| {
+                outcome = Err(error.into());
+                None
+            });
+            let Some(frame) = frame else {
                 self.has_more = false;
                 break;
             };
             any = true;
-            if is_large(&frame) {
+            if is_large(&frame, || (self.context.may_replicate)(&self.client)) {
                 self.large = Some(frame);
                 break;
             }
             let asked = Asked::of(&frame);
             let answer = self.dispatch_timed(frame);
-            self.take(answer, asked)?;
+            outcome = self.take(answer, asked);
             let now = *ended.insert(Instant::now());
             is_long = began.is_some_and(|began| now.duration_since(began) >= TURN_MAX);
         }
@@ -590,7 +603,7 @@ impl Connection {
             Turn::Free if is_long => Turn::Over(Place::default()),
             other => other,
         };
-        Ok(any)
+        outcome.map(|()| any)
     }
 
     /// Moves all answers that are ready to the outbox, so that one write sends them together.
@@ -606,26 +619,6 @@ impl Connection {
         }
         self.exclusive = false;
     }
-}
-
-fn is_of(frame: &[u8], api: ApiKey) -> bool {
-    frame.starts_with(&api.code().to_be_bytes())
-}
-
-/// Whether a request's items may be work for a while. Records are passed on as they are.
-fn is_large(frame: &[u8]) -> bool {
-    let bytes_min = if is_of(frame, ApiKey::Fetch) { LARGE_FETCH_BYTES } else { LARGE_BYTES };
-    frame.len() >= bytes_min && !is_of(frame, ApiKey::Produce)
-}
-
-/// Waits until it is a large request's turn: half of the cores work on them at most, and each client has one turn at a time.
-async fn large_turn(principal: &Principal, address: IpAddr) -> Option<turns::Turn> {
-    static TURNS: LazyLock<Turns> = LazyLock::new(|| {
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        Turns::new((cores / 2).max(1), 1)
-    });
-    // They are never closed.
-    TURNS.take(&Asker::new(principal, address)).await.ok()
 }
 
 async fn sleep_until(time: Option<Instant>) {

@@ -9,6 +9,7 @@ mod connection;
 pub mod dynamic_limits;
 mod frame_reader;
 mod in_flight;
+mod large_requests;
 mod late_requests;
 mod limits;
 mod listener;

@@ -130,6 +130,7 @@ impl Server {
         let address = listener.local_address().unwrap();
         let context = Arc::new(ConnectionContext {
             handler,
+            may_replicate: Box::new(|_| false),
             times: None,
             listener: "TEST".into(),
             security: Arc::clone(&security),
@@ -463,6 +464,60 @@ async fn a_client_with_many_connections_and_slow_requests_gets_no_more_turns_tha
     overtaken_by.sort_unstable();
     assert!(overtaken_by[3] < CONNECTIONS / 5, "{overtaken_by:?}");
     assert!(slow_ones.load(Ordering::Relaxed) < CONNECTIONS * 20, "the slow requests were over too early");
+}
+
+/// A connection can end in the middle of its turn: its client has left, its request is refused, or its next bytes are no request.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn connections_that_end_after_a_slow_request_take_turns_too() {
+    const ANSWERED: u8 = 3;
+    const REFUSED: u8 = 16;
+    const CONNECTIONS: usize = 90;
+    let request = |api: u8| vec![0, 0, 0, 14, 0, api, 0, 0, 0, 0, 0, 1, 0xff, 0xff, 0, 0, 0, 0];
+    let endings = [request(ANSWERED), request(REFUSED), [request(ANSWERED), vec![0xff; 4]].concat()];
+    for (ending, host) in endings.into_iter().zip(80..) {
+        let slow_ones = Arc::new(AtomicUsize::new(0));
+        let counted = Arc::clone(&slow_ones);
+        let handler: Handler = Arc::new(move |_: &mut Client, frame: Bytes| {
+            if [ANSWERED, REFUSED].contains(&frame[1]) {
+                std::thread::sleep(Duration::from_millis(20));
+                counted.fetch_add(1, Ordering::Relaxed);
+            }
+            let mut encoder = Encoder::new();
+            encoder.i8(1);
+            let response = Response { segments: encoder.finish(), ..Default::default() };
+            if frame[1] == REFUSED { Answer::Close("refused".into()) } else { Answer::Ready(response) }
+        });
+        let server = Server::start(SecurityProtocol::Plaintext, &properties(&[]), handler).await;
+        let ask = |stream: &mut std::net::TcpStream| {
+            stream.write_all(&request(18)).unwrap();
+            std::io::Read::read_exact(stream, &mut [0]).unwrap();
+        };
+        let mut streams = Vec::new();
+        for host in std::iter::repeat_n(host, CONNECTIONS).chain([79]) {
+            let socket = tokio::net::TcpSocket::new_v4().unwrap();
+            socket.bind(([127, 0, 0, host], 0).into()).unwrap();
+            let mut stream = socket.connect(server.address).await.unwrap().into_std().unwrap();
+            stream.set_nonblocking(false).unwrap();
+            ask(&mut stream);
+            streams.push(stream);
+        }
+        let mut other = streams.pop().unwrap();
+        for stream in &mut streams {
+            stream.write_all(&ending).unwrap();
+        }
+        while slow_ones.load(Ordering::Relaxed) < 4 {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        for stream in streams {
+            // With a reset, the node cannot write the answer.
+            socket2::SockRef::from(&stream).set_linger(Some(Duration::ZERO)).unwrap();
+        }
+        for _ in 0..3 {
+            ask(&mut other);
+        }
+        let overtaken_by = slow_ones.load(Ordering::Relaxed);
+        assert!(overtaken_by < CONNECTIONS * 2 / 3, "{ending:?}: {overtaken_by}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,0 +1,94 @@
+//! Finds the requests that can take a while. They wait for a turn, and then run beside the workers.
+
+use std::net::IpAddr;
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+use ottla_security::Principal;
+use ottla_security::turns::{Asker, Turn, Turns};
+use ottla_wire::api::ApiKey;
+use ottla_wire::decode::{DecodeError, Decoded, Decoder};
+use ottla_wire::header::RequestHeader;
+use ottla_wire::messages::{FetchRequest, Message, ProduceRequest};
+
+/// A request of this size can have enough items to take a while.
+const LARGE_BYTES: usize = 32 * 1024;
+/// Ordinary clients send Produce and Fetch requests of that size all the time. These are large with more topics and partitions than this.
+const STEADY_ITEMS_MAX: usize = 5_000;
+/// Or from this size on.
+const LARGE_STEADY_BYTES: usize = 8 << 20;
+
+pub(super) fn is_of(frame: &[u8], api: ApiKey) -> bool {
+    frame.starts_with(&api.code().to_be_bytes())
+}
+
+/// Whether a request needs a turn. A follower's first Fetch lists all its partitions, and must not wait behind clients.
+pub(super) fn is_large(frame: &Bytes, may_replicate: impl FnOnce() -> bool) -> bool {
+    if !(LARGE_BYTES..LARGE_STEADY_BYTES).contains(&frame.len()) {
+        frame.len() >= LARGE_BYTES
+    } else if is_of(frame, ApiKey::Produce) {
+        has_many_items::<ProduceRequest>(frame)
+    } else if is_of(frame, ApiKey::Fetch) {
+        !may_replicate() && has_many_items::<FetchRequest>(frame)
+    } else {
+        true
+    }
+}
+
+/// This skips the records, and stops at the first array that is too long.
+fn has_many_items<M: Message>(frame: &Bytes) -> bool {
+    let mut decoder = Decoder::new(frame.clone()).with_items_max(STEADY_ITEMS_MAX);
+    let decoded: Decoded<M> =
+        RequestHeader::decode(&mut decoder).and_then(|header| M::decode(&mut decoder, header.api_version));
+    matches!(decoded, Err(DecodeError::TooManyItems(_)))
+}
+
+/// Waits until it is a large request's turn: half of the cores work on them at most, and each client has one turn at a time.
+pub(super) async fn large_turn(principal: &Principal, address: IpAddr) -> Option<Turn> {
+    static TURNS: LazyLock<Turns> = LazyLock::new(|| {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        Turns::new((cores / 2).max(1), 1)
+    });
+    // They are never closed.
+    TURNS.take(&Asker::new(principal, address)).await.ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_wire::encode::{Encoder, Records};
+    use ottla_wire::messages::{fetch_request, produce_request};
+
+    use super::*;
+
+    fn frame(api: ApiKey, request: &impl Message) -> Bytes {
+        const VERSION: i16 = 7;
+        let mut encoder = Encoder::new();
+        // The header, with correlation ID 1 and no client ID.
+        [api.code(), VERSION, 0, 1, -1].into_iter().for_each(|number| encoder.i16(number));
+        request.encode(&mut encoder, VERSION).unwrap();
+        encoder.finish().into_bytes()
+    }
+
+    fn produce(partitions: usize, record_bytes: usize) -> Bytes {
+        let records = Some(Records::Bytes(vec![0; record_bytes].into()));
+        let partition_data = vec![produce_request::PartitionData { index: 0, records }; partitions];
+        let topic_data = vec![produce_request::TopicData { partition_data, ..Default::default() }];
+        frame(ApiKey::Produce, &ProduceRequest { topic_data, ..Default::default() })
+    }
+
+    fn fetch(partitions: usize) -> Bytes {
+        let partitions = vec![fetch_request::Partition::default(); partitions];
+        let topics = vec![fetch_request::Topic { partitions, ..Default::default() }];
+        frame(ApiKey::Fetch, &FetchRequest { topics, ..Default::default() })
+    }
+
+    #[test]
+    fn many_partitions_make_a_request_large_but_ordinary_records_do_not() {
+        let of_client = |frame: Bytes| is_large(&frame, || false);
+        assert!(
+            !of_client(produce(1, 1 << 20)) && !of_client(produce(3_000, 300)) && !of_client(fetch(3_000))
+        );
+        assert!(of_client(produce(10_000, 0)) && of_client(fetch(10_000)) && of_client(produce(1, 9 << 20)));
+        assert!(!is_large(&fetch(100_000), || true) && is_large(&produce(10_000, 0), || true));
+    }
+}
