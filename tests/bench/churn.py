@@ -33,8 +33,9 @@ GROWTH_MAX = 0.05
 # A step can fail when a leader changes. If more fail, the run proves nothing.
 FAILED_MAX = 0.02
 SAMPLES = 720
-# Samples in each median: two minutes of an hour, because a node frees much of its memory only once a minute.
-COMPARED_SAMPLES = 24
+# Samples in each median: five minutes of an hour. The Raft log's write buffer fills and is freed every few minutes, and its 4 MiB alone
+# are more than 5% of a node.
+COMPARED_SAMPLES = 60
 SESSION_MS = 10_000
 PROPERTIES = {
     "auto.create.topics.enable": "false",
@@ -142,7 +143,7 @@ def offsets(topics):
 
 
 def new_topics(client, number):
-    names = [f"topic-{number}-{one}" for one in range(4)]
+    names = [f"topic-{number}-{one}" for one in range(8)]
     is_compacted = number % 10 == 0
     client.create(names, 1, {"cleanup.policy": "compact", "segment.ms": "1"} if is_compacted else {"retention.ms": "60000"})
     try:
@@ -326,7 +327,7 @@ def scrapes(client, number):
 
 # Each kind with the lives that begin per second, and the things in each life.
 KINDS = {
-    "topics": (new_topics, 5, 4),
+    "topics": (new_topics, 3, 8),
     "same-topics": (same_topics, 1, 3),
     "classic-groups": (classic_groups, 4, 1),
     "consumer-groups": (groups_of("consumer"), 4, 1),
@@ -416,9 +417,10 @@ def report(samples, churns):
     problems = []
     print("| kind | came and went | failed |\n|---|---|---|")
     for churn in churns:
-        print(f"| {churn.name} | {churn.begun * churn.things} | {churn.failures.total()} |")
+        failed = ", ".join(f"{count} times {error}" for error, count in churn.failures.most_common())
+        print(f"| {churn.name} | {churn.begun * churn.things} | {failed or 'none'} |")
         if churn.failures.total() > FAILED_MAX * churn.begun:
-            problems.append(f"too many {churn.name} failed: {churn.failures.most_common(3)}")
+            problems.append(f"too many {churn.name} have failed")
     print("\n| node | measurement | after the first sixth | at the end | change |\n|---|---|---|---|---|")
     for what, node in itertools.product(samples[0][0], range(NODES)):
         first, last = median(samples[SAMPLES // 6:][:COMPARED_SAMPLES], node, what), median(samples[-COMPARED_SAMPLES:], node, what)
