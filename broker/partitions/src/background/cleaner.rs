@@ -39,6 +39,17 @@ struct Progress {
     queue: Queue,
 }
 
+impl Progress {
+    /// Forgets the logs that this broker no longer has.
+    fn forget_removed(&mut self, manager: &ReplicaManager) {
+        let is_here = |id: &PartitionId| manager.by_id(*id).is_some();
+        self.first_dirty.retain(|id, _| is_here(id));
+        self.uncleanable.retain(is_here);
+        self.queue.waiting.retain(|id, _| is_here(id));
+        self.queue.interrupted.retain(is_here);
+    }
+}
+
 /// The order of the logs that are due. A log waits for at most one pass of each of the others.
 #[derive(Debug, Default)]
 struct Queue {
@@ -198,7 +209,7 @@ impl Cleaner {
         let now_ms = Clock::steady_wall_ms();
         let (mut due, mut partitions) = (Vec::new(), Vec::new());
         let mut progress = self.progress.lock();
-        progress.queue.interrupted.retain(|id| self.manager.by_id(*id).is_some());
+        progress.forget_removed(&self.manager);
         for partition in self.manager.partitions() {
             let id = partition.id();
             if !partition.rules().compacts()
@@ -356,5 +367,34 @@ mod tests {
         let mut queue = Queue::default();
         let goes_on = [0, 1, 2, 0, 1, 2].map(|index| queue.goes_on_after(id(index)));
         assert_eq!(goes_on, [true, true, true, false, true, true]);
+    }
+
+    #[test]
+    fn the_logs_of_a_deleted_topic_are_forgotten() {
+        let directory = tempfile::tempdir().unwrap();
+        let options = crate::ReplicaOptions::new(ottla_ids::BrokerId(1), vec![directory.path().to_owned()]);
+        let cleaner = Cleaner {
+            options: options.cleaner.clone(),
+            manager: ReplicaManager::open(options, Arc::default(), Arc::new(ottla_link::Grant::new()))
+                .unwrap(),
+            progress: Mutex::default(),
+            stop: CancellationToken::new(),
+        };
+        cleaner.manager.apply_image(&ottla_test_images::image(1, 1, 1, (5, 0), &[1]), None);
+        let id = cleaner.manager.partitions()[0].id();
+        *cleaner.progress.lock() = Progress {
+            first_dirty: HashMap::from([(id, Offset(1))]),
+            uncleanable: HashSet::from([id]),
+            queue: Queue { round: 1, waiting: HashMap::from([(id, 1)]), interrupted: HashSet::from([id]) },
+            ..Progress::default()
+        };
+        let remembered = || {
+            cleaner.choose(&Mutex::default());
+            let Progress { first_dirty, uncleanable, queue, .. } = &*cleaner.progress.lock();
+            [first_dirty.len(), uncleanable.len(), queue.waiting.len(), queue.interrupted.len()]
+        };
+        assert_eq!(remembered(), [1; 4]);
+        cleaner.manager.apply_image(&Arc::default(), None);
+        assert_eq!(remembered(), [0; 4]);
     }
 }
