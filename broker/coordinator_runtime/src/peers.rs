@@ -196,9 +196,20 @@ impl Peers {
             return Ok(peer);
         }
         let (host, port) = replicas.broker_endpoint(BrokerId(broker)).ok_or(PeersError::NoAddress(broker))?;
+        self.forget_removed(replicas);
         let security = &replicas.shared().options.peer_security;
         let connected = Peer::connect(&host, port, self.client_id, self.timeout, security).await;
         connected.inspect_err(|error| self.log(broker, error)).map_err(PeersError::Connect)
+    }
+
+    /// Closes the idle connections to brokers that have left the cluster. Nobody would ever ask for them again. Each broker that replaces
+    /// one needs a new connection, so it is enough to do this then.
+    fn forget_removed(&self, replicas: &ReplicaManager) {
+        let image = replicas.image();
+        let is_registered = |broker: &i32| image.broker(BrokerId(*broker)).is_some();
+        self.idle.lock().retain(|broker, _| is_registered(broker));
+        self.places.lock().retain(|broker, _| is_registered(broker));
+        self.openings.lock().retain(|broker, _| is_registered(broker));
     }
 
     fn keep(&self, broker: i32, peer: Peer) {
@@ -270,5 +281,22 @@ mod tests {
         }
         assert_eq!(in_use.len(), user_share(CONNECTIONS_MAX));
         assert!(peers.place(Some(&Asker::named("bob")), 98).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn connections_to_a_broker_that_has_left_the_cluster_are_closed() {
+        let directory = tempfile::tempdir().unwrap();
+        let (replicas, _grant) = crate::test_replicas::led(directory.path());
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = listener.local_addr().unwrap().port();
+        replicas.apply_image(&ottla_test_images::image(port, 1, 1, (5, 0), &[1, 2]), None);
+        let peers = Peers::new("test", Duration::from_secs(60));
+        for broker in [2, 98] {
+            drop((peers.place(None, broker).await.unwrap(), peers.opening(broker).await.unwrap()));
+            peers.keep(broker, peers.connect(&replicas, 2).await.unwrap());
+        }
+        peers.connect(&replicas, 2).await.unwrap();
+        assert_eq!(peers.idle.lock().keys().collect::<Vec<_>>(), [&2]);
+        assert_eq!((peers.places.lock().len(), peers.openings.lock().len()), (1, 1));
     }
 }
