@@ -22,6 +22,8 @@ const USER_RESERVE: usize = 16;
 const LITTLE: usize = 16;
 /// A broker warns when a client has less than this part of the limit left.
 const LOW: usize = 1_024;
+/// A table by name can always keep room for so many, so that a few names that come and go cause no allocations.
+const ROOM_KEPT: usize = 64;
 
 /// The memory of all groups here, or of all transactional ids.
 #[derive(Debug)]
@@ -145,6 +147,15 @@ impl Drop for Taken {
     }
 }
 
+/// Removes a group or a transactional id from a table, and shrinks the table if it is mostly empty. No limit counts the room that a
+/// flood of names leaves behind.
+pub(crate) fn forget<T>(table: &mut HashMap<Text, T>, name: &str) {
+    table.remove(name);
+    if table.capacity() > 4 * table.len() + ROOM_KEPT {
+        table.shrink_to(2 * table.len());
+    }
+}
+
 /// The part of one partition of a coordinator's topic. Dropping it gives the memory back.
 #[derive(Debug)]
 pub struct ShardMemory {
@@ -180,7 +191,7 @@ impl ShardMemory {
                 Need { bytes, client: grown_by.or(before.client.as_ref()).filter(|_| bytes > 0).cloned() };
             self.all.replace(before, &after);
             if bytes == 0 {
-                self.needs.remove(&name);
+                forget(&mut self.needs, &name);
             } else {
                 self.needs.insert(name, after);
             }
@@ -275,5 +286,14 @@ mod tests {
         }
         assert!((MAX / 10 * 7..=MAX / 4 * 3).contains(&all.needed_and_max().0));
         assert!(shard.left(Some(&Asker::named("bob"))) >= MAX / RESERVE / LITTLE);
+    }
+
+    #[test]
+    fn a_flood_of_names_leaves_no_large_table_behind() {
+        let mut shard = ShardMemory::new(&ClientMemory::new("tests", 1_000_000));
+        for bytes in [1, 0] {
+            (0..10_000).for_each(|group| shard.note(needs(&group.to_string(), bytes), None));
+        }
+        assert!(shard.needs.capacity() <= ROOM_KEPT, "{}", shard.needs.capacity());
     }
 }

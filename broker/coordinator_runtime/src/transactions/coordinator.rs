@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 use super::TransactionOptions;
 use super::markers::MarkerSender;
 use crate::caller::Caller;
-use crate::client_memory::{ClientMemory, ShardMemory};
+use crate::client_memory::{ClientMemory, ShardMemory, forget};
 use crate::shard::{self, Beside, Coordinator, Regularly, Shard};
 
 /// Bytes of a state that do not count for the owner. They hold about 450 partitions, and each such write follows a request of the client.
@@ -50,7 +50,7 @@ impl Beside<TransactionCoordinator> for MarkersAndMemory {
             }
         }
         for (forgotten, _) in effects.memory.iter().filter(|(_, bytes)| *bytes == 0) {
-            self.owners.remove(forgotten);
+            forget(&mut self.owners, forgotten);
         }
         self.memory.note(std::mem::take(&mut effects.memory), None);
     }
