@@ -4,12 +4,14 @@
 
 Each kind comes and goes on three nodes at a fixed rate. Some clients leave in order, and others just disappear. Everything expires
 within a minute or two, and the rates fill the nodes' caches within ten minutes. The program compares the median of the samples
-just after the first sixth of the run with that at the end, and fails if a node has grown by more than 5%.
+in the second sixth of the run with that in the last sixth, and fails if a node has grown by more than 5%.
 
-A run of less than an hour begins to compare while the caches still fill, unless you raise `--speed`.
+A run of less than an hour begins to compare while the caches still fill, unless you raise `--speed`. So does a run on a
+machine that is too busy to reach the planned rates.
 """
 import argparse
 import collections
+import heapq
 import itertools
 import json
 import os
@@ -33,9 +35,10 @@ GROWTH_MAX = 0.05
 # A step can fail when a leader changes. If more fail, the run proves nothing.
 FAILED_MAX = 0.02
 SAMPLES = 720
-# Samples in each median: five minutes of an hour. The Raft log's write buffer fills and is freed every few minutes, and its 4 MiB alone
-# are more than 5% of a node.
-COMPARED_SAMPLES = 60
+# Samples in each median: ten minutes of an hour. The Raft log's write buffer takes about that long to fill before it is freed, and its
+# 4 MiB alone are more than 5% of a node.
+COMPARED_SAMPLES = 120
+SAMPLES_PER_LINE = 24
 SESSION_MS = 10_000
 PROPERTIES = {
     "auto.create.topics.enable": "false",
@@ -58,7 +61,7 @@ PROPERTIES = {
 # Topics that stay: one that gets records, and one that gets none.
 BUSY, QUIET = "busy", "quiet"
 GROUP, TRANSACTION = 0, 1
-UNKNOWN_TOPIC, TOPIC_EXISTS, GROUP_NOT_FOUND, MEMBER_ID_REQUIRED = 3, 36, 69, 79
+UNKNOWN_TOPIC, UNKNOWN_MEMBER, TOPIC_EXISTS, GROUP_NOT_FOUND, MEMBER_ID_REQUIRED = 3, 25, 36, 69, 79
 # Errors that pass while a topic, a leader or a coordinator is new, or while a transaction ends.
 PASSING = {UNKNOWN_TOPIC, 5, 6, 7, 14, 15, 16, 19, 51, 100}
 PATIENCE_SECONDS = 20
@@ -182,12 +185,13 @@ def join_classic(client, group, is_complete=True):
 
 
 def leave_classic(client, group, member):
-    client.ask_group(group, "leave-group", 4, members=[{"member_id": member}])
+    client.ask_group(group, "leave-group", 4, allowed=[UNKNOWN_MEMBER], members=[{"member_id": member}])
 
 
 def heartbeat(client, kind, group, member, epoch):
     """Epoch 0 joins, and -1 leaves. Returns the member's epoch."""
-    request = {}
+    # On a busy machine, a member can time out before it leaves.
+    request = {"allowed": [UNKNOWN_MEMBER]}
     if epoch == 0 and kind == "streams":
         topology = {"subtopologies": [{"subtopology_id": "0", "source_topics": [BUSY]}]}
         request = {"topology": topology, "process_id": member, "active_tasks": [], "standby_tasks": [], "warmup_tasks": []}
@@ -313,7 +317,7 @@ def transactions(client, number):
     client.produce(BUSY, partition, producer, name, 12 if is_version_2 else 11)
     if is_version_2:
         client.ask_group(f"group-of-{name}", "txn-offset-commit", 5, transactional_id=name, topics=offsets([BUSY]), **ids)
-    yield 0
+    yield 0.2
     if number % 5 > 0:
         ask("end-txn", 5 if is_version_2 else 4, committed=number % 5 > 1, **ids)
 
@@ -352,22 +356,22 @@ class Churn(threading.Thread):
         self.begun, self.failures, self.stopping = 0, collections.Counter(), threading.Event()
 
     def run(self):
-        waiting, next_at = [], time.monotonic()
-        while not self.stopping.wait(next_at - time.monotonic()):
-            now = time.monotonic()
-            # After a delay it does not catch up, because a burst would take more memory.
-            next_at = max(next_at + self.pause, now)
-            due = [life for at, life in waiting if at <= now] + [self.life(self.client, self.begun)]
-            waiting = [(at, life) for at, life in waiting if at > now]
-            self.begun += 1
-            for life in due:
-                try:
-                    waiting += [(time.monotonic() + seconds, life) for seconds in itertools.islice(life, 1)]
-                except (Refused, OSError) as error:
-                    self.failures[str(error)] += 1
-                    self.client.reset()
+        # By the time at which they go on; one of them has not begun yet.
+        waiting = [(time.monotonic(), 0, self.life(self.client, 0))]
+        while not self.stopping.wait(waiting[0][0] - time.monotonic()):
+            at, number, life = heapq.heappop(waiting)
+            if number == self.begun:
+                self.begun += 1
+                # After a delay it does not catch up, because a burst would take more memory.
+                heapq.heappush(waiting, (max(at + self.pause, time.monotonic()), self.begun, self.life(self.client, self.begun)))
+            try:
+                for seconds in itertools.islice(life, 1):
+                    heapq.heappush(waiting, (time.monotonic() + seconds, number, life))
+            except (Refused, OSError) as error:
+                self.failures[str(error)] += 1
+                self.client.reset()
         # Lives that are cut short clean up, which needs the nodes.
-        for _, life in waiting:
+        for _, _, life in waiting:
             try:
                 life.close()
             except (Refused, OSError):
@@ -401,8 +405,8 @@ def watch(cluster, churns, seconds):
         if not all(churn.is_alive() for churn in churns):
             sys.exit("a thread of this program has failed")
         samples.append([sample(process) for process in cluster.processes])
-        if count % COMPARED_SAMPLES == 0:
-            shown = (f"{what} " + " ".join(f"{median(samples[-COMPARED_SAMPLES:], node, what):.4g}" for node in range(NODES))
+        if count % SAMPLES_PER_LINE == 0:
+            shown = (f"{what} " + " ".join(f"{median(samples[-SAMPLES_PER_LINE:], node, what):.4g}" for node in range(NODES))
                      for what in samples[0][0])
             print(f"{time.monotonic() - began:5.0f} s: " + ", ".join(shown), file=sys.stderr)
     return samples
@@ -412,16 +416,16 @@ def median(samples, node, what):
     return statistics.median(nodes[node][what] for nodes in samples)
 
 
-def report(samples, churns):
+def report(samples, churns, seconds):
     """Prints both tables, and returns what is wrong."""
     problems = []
-    print("| kind | came and went | failed |\n|---|---|---|")
+    print("| kind | came and went | part of the planned rate | failed |\n|---|---|---|---|")
     for churn in churns:
         failed = ", ".join(f"{count} times {error}" for error, count in churn.failures.most_common())
-        print(f"| {churn.name} | {churn.begun * churn.things} | {failed or 'none'} |")
+        print(f"| {churn.name} | {churn.begun * churn.things} | {churn.begun * churn.pause / seconds:.0%} | {failed or 'none'} |")
         if churn.failures.total() > FAILED_MAX * churn.begun:
             problems.append(f"too many {churn.name} have failed")
-    print("\n| node | measurement | after the first sixth | at the end | change |\n|---|---|---|---|---|")
+    print("\n| node | measurement | second sixth | last sixth | change |\n|---|---|---|---|---|")
     for what, node in itertools.product(samples[0][0], range(NODES)):
         first, last = median(samples[SAMPLES // 6:][:COMPARED_SAMPLES], node, what), median(samples[-COMPARED_SAMPLES:], node, what)
         print(f"| {node + 1} | {what} | {first:.4g} | {last:.4g} | {last / first - 1:+.1%} |")
@@ -454,7 +458,7 @@ def main():
             churn.join()
     if options.out:
         pathlib.Path(options.out).write_text(json.dumps(samples))
-    sys.exit("\n".join(report(samples, churns)) or None)
+    sys.exit("\n".join(report(samples, churns, options.minutes * 60)) or None)
 
 
 if __name__ == "__main__":
