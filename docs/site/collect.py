@@ -11,7 +11,7 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 START = ["README.md", "docs/**/*.md", "deploy/**/*.md"]
 # A page goes into the first section that matches its path.
 SECTIONS = {
-    "Project": r"[A-Z]+\.md|docs/(adr/.*|style\.md|invariants\.md)|(?!docs/|deploy/|reference/).*",
+    "Project": r"[A-Z]+\.md|docs/(adr/.*|style\.md|invariants\.md|memory\.md)|(?!docs/|deploy/|reference/).*",
     "Reference": r"reference/.*|docs/(properties|limits|files|status|compatibility)\.md",
     "Guides": r".*",
 }
