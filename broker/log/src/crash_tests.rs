@@ -1,11 +1,13 @@
 //! Tries every possible crash of a log. The test runs a script of appends, new segments, flushes, truncations, deletions and
 //! compactions. After each change to the file system, it builds the disks that a crash at this moment could have left. When a log
-//! opens on such a disk, it must contain everything that was promised and nothing that was never written.
+//! opens on such a disk, it must contain everything that was promised and nothing that was never written. Its indexes must agree
+//! with its batches.
 //!
 //! The model of a disk: data that was not synced may be complete, missing or incomplete, in any order. Renames and deletions
 //! happen in order, but those after the last sync of the directory may be undone.
 
 mod disk;
+mod indexes;
 mod script;
 
 use std::io::Write;
@@ -42,8 +44,11 @@ fn record(steps: &[Step], compacts: bool) -> (Vec<Made>, Vec<Known>) {
 }
 
 fn every_crash_point(seed: u64, compacts: bool) -> usize {
-    let steps = script::steps(seed, compacts);
-    let (made, knowns) = record(&steps, compacts);
+    every_crash_point_of(&script::steps(seed, compacts), seed, compacts)
+}
+
+fn every_crash_point_of(steps: &[Step], seed: u64, compacts: bool) -> usize {
+    let (made, knowns) = record(steps, compacts);
     let mut points = 0;
     let mut disk = Disk::default();
     let mut now = 0;
@@ -95,6 +100,67 @@ fn no_crash_of_a_compaction_loses_a_value_or_brings_one_back() {
     let points: usize = seeds(100_001).map(|seed| every_crash_point(seed, true)).sum();
     tell(&format!("{points} states of a disk after a crash"));
     assert!(points > 3_000, "{points}");
+}
+
+const APPEND: Step = Step::Append(1, 1);
+
+/// The clean stop leaves a time index on disk that looks complete and is not.
+#[test]
+fn a_segment_that_ends_at_the_recovery_point_keeps_its_times() {
+    use Step::{Flush, FlushAroundRoll, Kill, Reopen, Roll};
+    let ends: [&[Step]; 4] = [
+        &[Flush, Roll, APPEND, Flush],
+        &[FlushAroundRoll, APPEND, Flush],
+        &[Flush, Roll, Reopen],
+        &[Flush, Roll, Kill, APPEND, Flush],
+    ];
+    for (seed, end) in (0..).zip(ends) {
+        every_crash_point_of(&[&[APPEND, APPEND, APPEND, Reopen, APPEND], end].concat(), seed, false);
+    }
+}
+
+#[test]
+fn a_segment_that_is_closed_while_it_rests_keeps_its_times() {
+    use Step::{Flush, Kill, Roll};
+    every_crash_point_of(&[APPEND, APPEND, APPEND, Flush, Kill, APPEND, Kill, Roll, APPEND, Flush], 0, false);
+    let directory = temporary();
+    let mut run = Run::create(directory.path(), false).unwrap();
+    for step in [APPEND; 4] {
+        run.step(step).unwrap();
+    }
+    run.log.as_mut().unwrap().rest().unwrap();
+    for step in [Roll, Step::Reopen] {
+        run.step(step).unwrap();
+    }
+    indexes::check_indexes(run.log.as_ref().unwrap(), std::iter::empty(), "after a clean stop");
+}
+
+#[test]
+fn aborted_transactions_that_recovery_has_listed_again_stay_aborted() {
+    use Step::{Abort, Flush, Kill, Reopen, Roll};
+    every_crash_point_of(&[Abort, Flush, Kill, Roll, APPEND, Flush], 0, false);
+    every_crash_point_of(&[Abort, Flush, Kill, Reopen], 1, false);
+}
+
+#[test]
+fn aborted_transactions_that_were_truncated_do_not_come_back() {
+    use Step::{Abort, Flush, Roll, Truncate};
+    every_crash_point_of(&[Abort, Abort, Flush, Truncate(2), APPEND, APPEND, Roll, APPEND, Flush], 0, false);
+}
+
+/// No flush goes back to a segment before the recovery point.
+#[test]
+fn indexes_that_were_missing_are_synced_when_they_are_built_again() {
+    let directory = temporary();
+    let mut run = Run::create(directory.path(), false).unwrap();
+    for step in [APPEND, Step::Roll, APPEND, Step::Flush] {
+        run.step(step).unwrap();
+    }
+    let times = directory.path().join("t-0/00000000000000000000.timeindex");
+    std::fs::remove_file(&times).unwrap();
+    watch(Watcher::default());
+    run.step(Step::Reopen).unwrap();
+    assert!(unwatch().made.iter().any(|change| matches!(change, Made::Sync(path) if *path == times)));
 }
 
 /// I31, I32: whatever change fails, once or from then on, for want of space or for good: what was acknowledged stays.

@@ -156,9 +156,10 @@ impl UnsyncedCaches {
         }
         if !earlier.is_empty() {
             ticket.caches.extend(earlier.iter().flat_map(|caches| caches.iter().cloned()));
-            ticket.caches.sort_unstable();
-            ticket.caches.dedup();
         }
+        // The indexes of a closed segment can be both waiting and behind the recovery point.
+        ticket.caches.sort_unstable();
+        ticket.caches.dedup();
     }
 
     /// For the next flush: each once, however often it was tried.
@@ -236,8 +237,12 @@ impl FlushState {
         self.caches.waiting.push(path);
     }
 
-    /// A segment was begun without a sync of the directory.
-    pub(crate) fn note_new_segment(&mut self) {
+    /// A segment was begun without a sync of the directory. The one before it may end at the recovery point, now or when a flush that
+    /// is under way has finished. Then no flush looks at it again, so its indexes have to wait here.
+    pub(crate) fn note_new_segment(&mut self, segments: &Segments) {
+        if let Some(closed) = segments.closed().last() {
+            self.caches.waiting.extend([closed.offsets.path(), closed.times.path()]);
+        }
         self.name_changes.add();
     }
 

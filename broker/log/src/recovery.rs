@@ -162,6 +162,7 @@ pub(crate) fn load(
         let mut recovery =
             Recovery { directory, segments: &mut segments, recovery_point, report: &mut report };
         epochs_found = recovery.run(options.keeps_damage, progress)?;
+        index_segment_ending_at(&mut segments, recovery_point)?;
     }
     restore_indexes(&mut segments)?;
     let end = segments.last_mut().map_or(Ok(Offset::ZERO), |active| find_end(active, &mut report))?;
@@ -180,6 +181,7 @@ pub(crate) fn load(
         log.epochs.assign(epoch, start)?;
     }
     log.snapshots.rebuild_producers(&mut log.producers, &mut log.segments, snapshots_until)?;
+    sync_rebuilt_indexes(&mut log.segments, log.flushes.recovery_point())?;
     log.segments.list().correct(&list)?;
     Ok((log, report))
 }
@@ -257,6 +259,30 @@ impl Recovery<'_> {
         );
         Ok(())
     }
+}
+
+/// A segment that was closed at the recovery point has its records and aborted transactions on disk, but its other indexes had to wait
+/// for the next flush. Any part of them may be lost, so they are built from the beginning.
+fn index_segment_ending_at(segments: &mut [Segment], recovery_point: Offset) -> Result<(), LogError> {
+    let next = index_of(segments, recovery_point);
+    if next == 0 || segments[next].base_offset() != recovery_point {
+        return Ok(());
+    }
+    let closed = &mut segments[next - 1];
+    closed.reset_offset_and_time_indexes()?;
+    closed.index_again()?;
+    closed.deactivate()
+}
+
+/// The next start trusts the indexes before the recovery point, and no flush goes back there. A new segment or a clean stop can put any
+/// transaction index there without a flush of its segment.
+fn sync_rebuilt_indexes(segments: &mut Segments, recovery_point: Offset) -> Result<(), LogError> {
+    let passed = segments.index_of(recovery_point);
+    let mut has_new_names = false;
+    for (at, segment) in segments.all_mut().iter_mut().enumerate() {
+        has_new_names |= segment.sync_rebuilt(at < passed)?;
+    }
+    if has_new_names { fs::sync_directory(segments.directory()) } else { Ok(()) }
 }
 
 /// Builds the indexes of segments that lack a file, or whose time index was empty or unreadable when they were opened.

@@ -177,6 +177,8 @@ impl Segment {
 
     /// Ends writing: adds the last entry to the time index and allows the file to close.
     pub(crate) fn deactivate(&mut self) -> Result<(), LogError> {
+        // An index that rests takes no entries.
+        self.times.activate()?;
         self.push_time()?;
         self.offsets.deactivate()?;
         self.times.deactivate()?;
@@ -505,6 +507,19 @@ impl Segment {
             self.has_dirty_indexes = false;
         }
         Ok(())
+    }
+
+    /// Syncs the indexes that opening the log has built again, and returns whether there were any. The offset and time indexes can wait
+    /// for a flush, unless the recovery point has passed the segment.
+    pub(crate) fn sync_rebuilt(&mut self, is_passed: bool) -> Result<bool, LogError> {
+        let (has_aborts, has_others) = (self.transactions.take_dirty(), is_passed && self.has_dirty_indexes);
+        if has_aborts {
+            fs::sync_path(&self.transactions.path())?;
+        }
+        if has_others {
+            self.sync_indexes()?;
+        }
+        Ok(has_aborts || has_others)
     }
 
     /// Renames all files to [`retired_name`], which recovery deletes; returns the names, to delete them later.

@@ -147,12 +147,16 @@ impl TransactionIndex {
 
     /// Forgets transactions whose marker is at or behind an offset.
     pub(crate) fn truncate(&mut self, offset: Offset) -> Result<(), LogError> {
-        let keep = self.read()?.iter().take_while(|aborted| aborted.last_offset < offset).count();
+        let all = self.read()?;
+        let keep = all.iter().take_while(|aborted| aborted.last_offset < offset).count();
         if keep == 0 {
             return fs::remove(&self.file);
         }
         let length = (keep * ENTRY_BYTES) as u64;
-        fs::set_length(&fs::open(&self.file)?, &self.file, length)
+        let file = fs::open(&self.file)?;
+        fs::set_length(&file, &self.file, length)?;
+        // An entry that a crash brought back would abort the records that have these offsets by then.
+        if keep < all.len() { fs::sync(&file, &self.file) } else { Ok(()) }
     }
 
     /// Where the file is.

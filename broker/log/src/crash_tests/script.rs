@@ -5,9 +5,12 @@ use std::path::{Path, PathBuf};
 
 use bytes::BytesMut;
 use ottla_ids::{LeaderEpoch, Offset};
-use ottla_wire::records::{BatchBuilder, BatchOptions, Batches};
+use ottla_wire::records::{
+    BatchBuilder, BatchOptions, Batches, EndTransaction, Marker, end_transaction_marker,
+};
 use uuid::Uuid;
 
+use super::indexes::check_indexes;
 use crate::compaction::{CompactionError, OffsetMap, SwapProgress, compact};
 use crate::config::LogConfig;
 use crate::error::LogError;
@@ -36,8 +39,12 @@ impl Random {
 pub(super) enum Step {
     /// So many records, with keys and values by this number.
     Append(usize, usize),
+    /// A transaction of one record, and the marker that aborts it.
+    Abort,
     Roll,
     Flush,
+    /// A new segment between a flush's beginning and its end.
+    FlushAroundRoll,
     /// An append, a truncation too, between a flush's beginning and its end.
     FlushAround(usize),
     /// By so many offsets.
@@ -47,6 +54,8 @@ pub(super) enum Step {
     Delete(i64),
     Compact(usize),
     Reopen,
+    /// The process dies and the machine does not. The log is recovered.
+    Kill,
 }
 
 pub(super) fn steps(seed: u64, compacts: bool) -> Vec<Step> {
@@ -62,6 +71,7 @@ pub(super) fn steps(seed: u64, compacts: bool) -> Vec<Step> {
             18 if number > 30 => Step::BeginAnew,
             19..=20 if !compacts => Step::Delete(i64::try_from(random.below(6)).unwrap()),
             21 => Step::Reopen,
+            22 if !compacts => Step::Abort,
             _ => Step::Append(2, random.below(1 << 20)),
         })
         .collect()
@@ -69,6 +79,9 @@ pub(super) fn steps(seed: u64, compacts: bool) -> Vec<Step> {
 
 /// A key and a value; no value: a tombstone.
 type Record = (u8, Option<u32>);
+
+/// Stands for the marker of a transaction.
+const MARKER: Record = (u8::MAX, None);
 
 /// What is known when a step has ended.
 #[derive(Debug, Clone, Default)]
@@ -81,6 +94,8 @@ pub(super) struct Known {
     flushed: i64,
     /// What the checkpoint of recovery points may say at most.
     told: i64,
+    /// The log was closed, so the next start trusts all its files.
+    is_closed: bool,
 }
 
 pub(super) struct Run {
@@ -156,24 +171,44 @@ impl Run {
         self.knowns.push(self.attempt.clone());
     }
 
+    fn abort(&mut self) -> Result<(), LogError> {
+        let producer_id = self.attempt.end;
+        let mut builder = BatchBuilder::new(BatchOptions {
+            producer_id,
+            producer_epoch: 0,
+            base_sequence: 0,
+            transactional: true,
+            ..BatchOptions::default()
+        });
+        builder.add(self.now_ms, Some(&[0]), None, &[]).unwrap();
+        self.append_batch(&builder.finish().unwrap(), vec![(0, None)])?;
+        self.settle();
+        let marker =
+            Marker { producer_id, producer_epoch: 0, coordinator_epoch: 0, timestamp_ms: self.now_ms };
+        self.append_batch(&end_transaction_marker(EndTransaction::Abort, marker).unwrap(), vec![MARKER])
+    }
+
     fn append(&mut self, count: usize, number: usize) -> Result<(), LogError> {
         let record = |n: usize| {
             let key = u8::try_from((number + n * 7) % 9).unwrap();
             (key, (!(number + n).is_multiple_of(5)).then_some(u32::try_from(number * 3 + n).unwrap()))
         };
         let records: Vec<Record> = (0..count).map(record).collect();
-        let epoch = i32::try_from(self.knowns.len() / 10).unwrap();
         let mut builder = BatchBuilder::new(BatchOptions::default());
         for (key, value) in &records {
             let value = value.map(u32::to_be_bytes);
-            builder.add(5, Some(&[*key]), value.as_ref().map(<[u8; 4]>::as_slice), &[]).unwrap();
+            builder.add(self.now_ms, Some(&[*key]), value.as_ref().map(<[u8; 4]>::as_slice), &[]).unwrap();
         }
-        let mut bytes = BytesMut::from(&builder.finish().unwrap()[..]);
+        self.append_batch(&builder.finish().unwrap(), records)
+    }
+
+    fn append_batch(&mut self, bytes: &[u8], records: Vec<Record>) -> Result<(), LogError> {
+        let epoch = i32::try_from(self.knowns.len() / 10).unwrap();
         let first = self.attempt.end;
-        self.attempt.end += i64::try_from(count).unwrap();
+        self.attempt.end += i64::try_from(records.len()).unwrap();
         self.attempt.batches.push((first, records));
         let now_ms = self.now_ms;
-        self.log()?.append_as_leader(&mut bytes, LeaderEpoch(epoch), now_ms).map(drop)
+        self.log()?.append_as_leader(bytes, LeaderEpoch(epoch), now_ms).map(drop)
     }
 
     fn truncate(&mut self, by: i64) -> Result<(), LogError> {
@@ -201,7 +236,16 @@ impl Run {
     fn carry_out(&mut self, step: Step) -> Result<(), LogError> {
         match step {
             Step::Append(count, number) => self.append(count, number),
+            Step::Abort => self.abort(),
             Step::Roll => self.log()?.roll(),
+            Step::FlushAroundRoll => {
+                let mut ticket = self.log()?.begin_flush()?;
+                self.log()?.roll()?;
+                ticket.sync()?;
+                let offset = self.log()?.finish_flush(ticket)?;
+                self.flushed(offset.0);
+                Ok(())
+            }
             Step::Flush => {
                 let offset = self.log()?.flush()?;
                 self.flushed(offset.0);
@@ -225,13 +269,8 @@ impl Run {
             Step::Truncate(by) => self.truncate(by),
             Step::BeginAnew => {
                 let offset = self.attempt.end + 5;
-                self.attempt = Known {
-                    start: offset,
-                    end: offset,
-                    told: self.attempt.told,
-                    flushed: 0,
-                    batches: Vec::new(),
-                };
+                self.attempt =
+                    Known { start: offset, end: offset, told: self.attempt.told, ..Known::default() };
                 self.log()?.truncate_fully_and_start_at(Offset(offset))
             }
             Step::Delete(by) => {
@@ -251,18 +290,30 @@ impl Run {
                 self.flushed(self.attempt.end);
                 // A clean stop writes the checkpoint again, also when the log has become shorter.
                 self.attempt.told = self.attempt.end;
-                self.settle();
-                let options = OpenOptions {
-                    recovery_point: Offset(self.attempt.told),
-                    clean_shutdown: true,
-                    log_start_offset: Offset(self.attempt.start),
-                    now_ms: self.now_ms,
-                    ..OpenOptions::default()
-                };
-                self.log = Some(Log::open(&self.path, config(self.compacts), options)?.0);
-                Ok(())
+                // A start removes the marker of the clean stop before it opens a log.
+                for is_closed in [true, false] {
+                    self.attempt.is_closed = is_closed;
+                    self.settle();
+                }
+                self.open(true)
+            }
+            Step::Kill => {
+                self.log = None;
+                self.open(false)
             }
         }
+    }
+
+    fn open(&mut self, clean_shutdown: bool) -> Result<(), LogError> {
+        let options = OpenOptions {
+            recovery_point: Offset(self.attempt.told),
+            clean_shutdown,
+            log_start_offset: Offset(self.attempt.start),
+            now_ms: self.now_ms,
+            ..OpenOptions::default()
+        };
+        self.log = Some(Log::open(&self.path, config(self.compacts), options)?.0);
+        Ok(())
     }
 
     fn compact(&mut self, slots: usize) -> Result<(), LogError> {
@@ -326,7 +377,9 @@ fn content(log: &Log) -> Result<Vec<(i64, Record)>, LogError> {
             batch.verify_crc().unwrap();
             for record in batch.records().unwrap() {
                 let record = record.unwrap();
-                if record.offset >= next.0 {
+                if record.offset >= next.0 && batch.header.is_control() {
+                    found.push((record.offset, MARKER));
+                } else if record.offset >= next.0 {
                     let value = record.value.map(|value| u32::from_be_bytes(value[..].try_into().unwrap()));
                     found.push((record.offset, (record.key.unwrap()[0], value)));
                 }
@@ -374,6 +427,7 @@ pub(super) fn check(
             recovery_point: Offset(recovery_point),
             log_start_offset: Offset(known.start),
             keeps_damage: is_exact || has_notes,
+            clean_shutdown: known.is_closed && round == 0,
             ..OpenOptions::default()
         };
         let context = format!("{context}, opening {round}");
@@ -399,6 +453,8 @@ pub(super) fn check(
             version.is_some() || is_anew,
             "{context}: {start}..{end} never was: {found:?}; {known:?} {next:?}"
         );
+        let markers = found.iter().filter(|(_, record)| *record == MARKER).map(|(offset, _)| Offset(*offset));
+        check_indexes(&log, markers, &context);
         let mut names =
             std::fs::read_dir(path).unwrap().map(|one| one.unwrap().file_name().into_string().unwrap());
         let leftover = names.find(|name| {

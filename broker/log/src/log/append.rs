@@ -147,7 +147,7 @@ impl Log {
             self.health.cut_short(undone, self.directory(), "cannot remove an incomplete segment")?;
             return Err(error);
         }
-        self.flushes.note_new_segment();
+        self.flushes.note_new_segment(&self.segments);
         self.segments.list().update()
     }
 }

@@ -125,7 +125,10 @@ mod tests {
         append(&mut log, 0);
         assert!(synced_by(|| log.roll().unwrap()).is_empty());
         append(&mut log, 0);
-        assert_eq!(synced_by(|| log.flush().unwrap()).last().unwrap(), "t-0");
+        let mut synced = synced_by(|| log.flush().unwrap());
+        assert_eq!(synced.last().unwrap(), "t-0");
+        synced.retain(|name| name.ends_with("index"));
+        assert_eq!(synced, ["00000000000000000000.index", "00000000000000000000.timeindex"], "each once");
     }
 
     /// On ext4, the next roll would wait while the whole file is sent to the disk.
@@ -138,7 +141,6 @@ mod tests {
         assert!(!unwatch().made.iter().any(|change| matches!(change, Made::Length(..))));
     }
 
-    /// A snapshot would make the flush sync the directory anyway.
     #[test]
     fn the_name_of_a_new_segment_without_a_snapshot_is_synced_too() {
         let directory = tempfile::tempdir().unwrap();
@@ -157,7 +159,8 @@ mod tests {
         log.flush().unwrap();
         log.roll().unwrap();
         append_as(&mut log, 201);
-        assert_eq!(synced_by(|| log.flush().unwrap()), ["00000000000000000202.log", "t-0"]);
+        let (offsets, times) = ("00000000000000000201.index", "00000000000000000201.timeindex");
+        assert_eq!(synced_by(|| log.flush().unwrap()), ["00000000000000000202.log", offsets, times, "t-0"]);
     }
 
     #[test]
