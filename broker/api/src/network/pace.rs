@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, Weak};
+use std::task::Poll;
 use std::time::Duration;
 
 use ottla_security::Principal;
@@ -64,18 +65,38 @@ impl Pace {
         [&self.of_client].into_iter().chain(&self.of_user)
     }
 
-    /// Some requests do their work while the connection waits for their answers. That time counts too.
+    /// Some requests do their work while the connection waits for their answers, and one new record can wake thousands. That time counts
+    /// too, and if it is long, each further step needs a place.
     pub(super) async fn timed<T>(&self, answer: impl Future<Output = T>) -> T {
         let mut answer = std::pin::pin!(answer);
-        let poll = std::future::poll_fn(|task| {
-            let began = self.queues().any(Queue::has_many_connections).then(Instant::now);
-            let polled = answer.as_mut().poll(task);
-            if let Some(began) = began {
-                self.note_turn(began, Instant::now());
+        loop {
+            let is_timed = self.queues().any(Queue::has_many_connections);
+            let must_queue =
+                is_timed && self.queues().any(|queue| queue.are_answers_queueing(Instant::now()));
+            let place = if must_queue { Some(self.place().await) } else { None };
+            if must_queue {
+                // Before the step: after it, this task must notice when the answer wakes it.
+                tokio::task::yield_now().await;
             }
-            polled
-        });
-        poll.await
+            let began = is_timed.then(Instant::now);
+            let polled = std::future::poll_fn(|task| Poll::Ready(answer.as_mut().poll(task))).await;
+            if let Some(began) = began {
+                self.note_answer_step(began, Instant::now());
+            }
+            drop(place);
+            if let Poll::Ready(answer) = polled {
+                return answer;
+            }
+            next_wake().await;
+        }
+    }
+
+    fn note_answer_step(&self, began: Instant, ended: Instant) {
+        self.note_turn(began, ended);
+        if ended.duration_since(began) >= LONG_TURN {
+            self.queues()
+                .for_each(|queue| queue.answers_until_ms.store(queue.end_ms(ended), Ordering::Relaxed));
+        }
     }
 
     /// Whether a connection needs a [`Self::place`] for its next turn.
@@ -97,10 +118,19 @@ impl Pace {
     pub(super) fn note_turn(&self, began: Instant, ended: Instant) {
         if ended.duration_since(began) >= LONG_TURN {
             for queue in self.queues() {
-                queue.until_ms.store(queue.ms(ended).saturating_add(QUEUEING_MS), Ordering::Relaxed);
+                queue.until_ms.store(queue.end_ms(ended), Ordering::Relaxed);
             }
         }
     }
+}
+
+/// Returns when something wakes this task.
+async fn next_wake() {
+    let mut is_woken = false;
+    std::future::poll_fn(|_| {
+        if std::mem::replace(&mut is_woken, true) { Poll::Ready(()) } else { Poll::Pending }
+    })
+    .await;
 }
 
 /// What all connections of one client share, or all of one user.
@@ -111,6 +141,8 @@ struct Queue {
     began: Instant,
     /// Until when the connections queue up, in milliseconds since `began`.
     until_ms: AtomicU64,
+    /// The same for work on answers that were waiting. That is usually too short to be worth a place, even if requests take long.
+    answers_until_ms: AtomicU64,
     asker: Asker,
 }
 
@@ -128,6 +160,7 @@ impl Queue {
             places: Arc::new(Semaphore::new(workers)),
             began: Instant::now(),
             until_ms: AtomicU64::new(0),
+            answers_until_ms: AtomicU64::new(0),
             asker: asker.clone(),
         });
         clients.insert(asker, Arc::downgrade(&queue));
@@ -136,6 +169,15 @@ impl Queue {
 
     fn ms(&self, time: Instant) -> u64 {
         u64::try_from(time.duration_since(self.began).as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// When the queueing ends that a long turn has caused.
+    fn end_ms(&self, turn_ended: Instant) -> u64 {
+        self.ms(turn_ended).saturating_add(QUEUEING_MS)
+    }
+
+    fn are_answers_queueing(self: &Arc<Self>, now: Instant) -> bool {
+        self.has_many_connections() && self.ms(now) < self.answers_until_ms.load(Ordering::Relaxed)
     }
 
     fn has_many_connections(self: &Arc<Self>) -> bool {
@@ -164,6 +206,8 @@ impl Drop for Queue {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use futures_util::FutureExt;
 
     use super::*;
@@ -183,6 +227,33 @@ mod tests {
             let _place = all[0].place().await;
             assert_eq!(all[1].place().now_or_never().is_none(), queues);
         }
+    }
+
+    #[tokio::test]
+    async fn slow_answers_need_a_place_and_still_notice_when_they_can_go_on() {
+        let user = Principal::user("with many fetches");
+        let all: Vec<_> = (0..20).map(|_| Pace::of(&user, [10, 0, 0, 1].into())).collect();
+        let (now, place) = (Instant::now(), all[0].place().await);
+        all[0].note_turn(now, now + LONG_ENOUGH);
+        assert!(all[1].timed(async {}).now_or_never().is_some());
+        all[0].note_answer_step(now, now + LONG_ENOUGH);
+        let (has_begun, (go_on, can_go_on)) = (Cell::new(false), tokio::sync::oneshot::channel());
+        let answer = all[1].timed(async {
+            has_begun.set(true);
+            can_go_on.await
+        });
+        let others = async {
+            for _ in 0..10 {
+                tokio::task::yield_now().await;
+            }
+            assert!(!has_begun.get());
+            drop(place);
+            while !has_begun.get() {
+                tokio::task::yield_now().await;
+            }
+            go_on.send(()).unwrap();
+        };
+        assert!(tokio::join!(answer, others).0.is_ok());
     }
 
     #[tokio::test]

@@ -503,3 +503,48 @@ async fn a_consumer_gets_its_records_when_there_is_no_room_for_its_session() {
         }
     }
 }
+
+/// Each look at a partition asks for the permit, which shows how many fetches look before another task runs.
+#[tokio::test]
+async fn fetches_that_keep_finding_too_little_look_one_after_the_other() {
+    const FETCHES: usize = 20;
+    const PARTITIONS: i32 = 70;
+    let node = node(&[1]);
+    node.manager.apply_image(&image(1, PARTITIONS, 1, (5, 0), &[1]), None);
+    let asked: Vec<_> = (0..PARTITIONS).map(|index| (index, 0)).collect();
+    let write_to_all = || (0..PARTITIONS).for_each(|index| _ = node.produce(index));
+    write_to_all();
+    let looks = Arc::new(std::sync::atomic::AtomicUsize::new(0));
+    let fetches = futures_util::future::join_all((0..FETCHES).map(|_| {
+        let looks = Arc::clone(&looks);
+        let permits = crate::Permits::new(move |_| {
+            looks.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+            Ok(())
+        });
+        let request = FetchRequest {
+            wait_ms_max: 600_000,
+            bytes_min: usize::MAX,
+            owner: Arc::new(Principal::user("with many fetches")),
+            permits: Some(permits),
+            ..request((0, -1), &asked)
+        };
+        node.sessions.fetch(&node.manager, request)
+    }));
+    let watch = async {
+        let take_looks = || looks.swap(0, std::sync::atomic::Ordering::Relaxed) / asked.len();
+        assert!(take_looks() >= FETCHES);
+        write_to_all();
+        let mut looked = 0;
+        while looked < FETCHES {
+            tokio::task::yield_now().await;
+            let at_once = take_looks();
+            assert!(at_once <= 2, "{at_once} fetches looked at once");
+            looked += at_once;
+        }
+    };
+    tokio::select! {
+        biased;
+        _ = fetches => panic!("they have too few bytes"),
+        () = watch => {}
+    }
+}
