@@ -85,6 +85,7 @@ pub struct Decoder {
     array_elements_max: usize,
     items_max: usize,
     items: usize,
+    tags_are_items: bool,
 }
 
 impl Decoder {
@@ -98,12 +99,23 @@ impl Decoder {
             array_elements_max: usize::MAX,
             items_max: usize::MAX,
             items: 0,
+            tags_are_items: false,
         }
     }
 
     /// The same, of a request whose arrays may have so many elements together: each is work, and memory in the answer.
     pub fn with_items_max(self, items_max: usize) -> Self {
         Self { items_max, array_elements_max: ARRAY_ELEMENTS_MAX, ..self }
+    }
+
+    /// The same, but tagged fields count as items too. This is for finding out whether a request takes long to decode.
+    pub fn with_tags_as_items(self) -> Self {
+        Self { tags_are_items: true, ..self }
+    }
+
+    fn count_items(&mut self, count: usize) -> Decoded<()> {
+        self.items = self.items.saturating_add(count);
+        if self.items > self.items_max { Err(DecodeError::TooManyItems(self.items_max)) } else { Ok(()) }
     }
 
     /// How many bytes are left.
@@ -293,10 +305,7 @@ impl Decoder {
         if count > self.array_elements_max {
             return Err(DecodeError::ArrayTooLong(count));
         }
-        self.items = self.items.saturating_add(count);
-        if self.items > self.items_max {
-            return Err(DecodeError::TooManyItems(self.items_max));
-        }
+        self.count_items(count)?;
         let size = size_of::<T>().max(1);
         let mut elements = Vec::with_capacity(count.min(ARRAY_RESERVE_BYTES_MAX / size));
         for _ in 0..count {
@@ -325,6 +334,9 @@ impl Decoder {
         // A tag and its size take a byte each.
         if count as usize > self.bytes.len() / 2 {
             return Err(DecodeError::TooManyElements);
+        }
+        if self.tags_are_items {
+            self.count_items(count as usize)?;
         }
         Ok(TaggedFields { left: count, last_tag: None, end: 0 })
     }

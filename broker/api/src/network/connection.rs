@@ -6,12 +6,14 @@
 //! are `Exclusive`: the connection dispatches nothing else until they are done.
 
 use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::StreamExt;
+use futures_util::future::{Fuse, FusedFuture};
 use futures_util::stream::FuturesOrdered;
+use futures_util::{FutureExt, StreamExt};
 use ottla_link::control_runtime::aside;
 use ottla_security::entrance::Guest;
 use ottla_security::holdings::Holding;
@@ -283,6 +285,8 @@ impl Connection {
         tokio::pin!(idle);
         let mut active_at = began_at;
         let mut written_bytes = 0;
+        // These last from one pass to the next. New ones would begin at the back of their queues.
+        let (mut next_large_turn, mut next_place) = (pin!(Fuse::terminated()), pin!(Fuse::terminated()));
         loop {
             self.dispatch_arrived()?;
             if std::mem::take(&mut self.may_be_late) {
@@ -300,6 +304,11 @@ impl Connection {
             {
                 place.leave_to_other_clients();
             }
+            if (self.large.is_some() || matches!(self.turn, Turn::Queued)) && self.outbox.has_file() {
+                // If its turn came while it waits for a disk, everybody behind it would wait too.
+                next_large_turn.set(Fuse::terminated());
+                next_place.set(Fuse::terminated());
+            }
             // Also if the outbox is empty: the last bytes of an answer can still wait in the buffer of TLS.
             let drained = self.outbox.write(&mut write_side).await?;
             self.clock.written(self.outbox.bytes());
@@ -309,6 +318,12 @@ impl Connection {
             let has_more = self.has_more && may_read;
             let alarm = self.refusal.as_ref().map(|refusal| refusal.due).or(self.muted_until);
             let look_at = self.watch_memory();
+            if self.large.is_some() && next_large_turn.is_terminated() {
+                next_large_turn.set(large_turn(Asker::new(&self.client.principal, self.address)).fuse());
+            }
+            if matches!(self.turn, Turn::Queued) && next_place.is_terminated() {
+                next_place.set(self.pace.place().fuse());
+            }
             tokio::select! {
                 biased;
                 Some(arrived) = self.pace.timed(self.waiting.next()), if !self.waiting.is_empty() => {
@@ -339,12 +354,12 @@ impl Connection {
                     self.muted_until = None;
                     active_at = Instant::now();
                 }
-                turn = large_turn(&self.client.principal, self.address), if self.large.is_some() => {
+                turn = &mut next_large_turn, if self.large.is_some() => {
                     let ended = self.dispatch_large();
                     drop(turn);
                     ended?;
                 }
-                place = self.pace.place(), if matches!(self.turn, Turn::Queued) => self.turn = Turn::Granted(place),
+                place = &mut next_place, if matches!(self.turn, Turn::Queued) => self.turn = Turn::Granted(place),
                 () = sleep_until(look_at), if look_at.is_some() => self.check_stall()?,
                 () = &mut idle => {
                     if !self.has_asked && began_at.elapsed() >= FIRST_REQUEST_MAX && alarm.is_none() {
@@ -587,6 +602,8 @@ impl Connection {
             any = true;
             if is_large(&frame, || (self.context.may_replicate)(&self.client)) {
                 self.large = Some(frame);
+                // It has taken time to find that out.
+                ended = Some(Instant::now());
                 break;
             }
             let asked = Asked::of(&frame);

@@ -1,10 +1,8 @@
 //! Finds the requests that can take a while. They wait for a turn, and then run beside the workers.
 
-use std::net::IpAddr;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use ottla_security::Principal;
 use ottla_security::turns::{Asker, Turn, Turns};
 use ottla_wire::api::ApiKey;
 use ottla_wire::decode::{DecodeError, Decoded, Decoder};
@@ -13,7 +11,7 @@ use ottla_wire::messages::{FetchRequest, Message, ProduceRequest};
 
 /// A request of this size can have enough items to take a while.
 const LARGE_BYTES: usize = 32 * 1024;
-/// Ordinary clients send Produce and Fetch requests of that size all the time. These are large with more topics and partitions than this.
+/// Ordinary clients send Produce and Fetch requests of that size all the time. These are large with more topics, partitions and tagged fields than this.
 const STEADY_ITEMS_MAX: usize = 5_000;
 /// Or from this size on.
 const LARGE_STEADY_BYTES: usize = 8 << 20;
@@ -37,20 +35,20 @@ pub(super) fn is_large(frame: &Bytes, may_replicate: impl FnOnce() -> bool) -> b
 
 /// This skips the records, and stops at the first array that is too long.
 fn has_many_items<M: Message>(frame: &Bytes) -> bool {
-    let mut decoder = Decoder::new(frame.clone()).with_items_max(STEADY_ITEMS_MAX);
+    let mut decoder = Decoder::new(frame.clone()).with_items_max(STEADY_ITEMS_MAX).with_tags_as_items();
     let decoded: Decoded<M> =
         RequestHeader::decode(&mut decoder).and_then(|header| M::decode(&mut decoder, header.api_version));
     matches!(decoded, Err(DecodeError::TooManyItems(_)))
 }
 
 /// Waits until it is a large request's turn: half of the cores work on them at most, and each client has one turn at a time.
-pub(super) async fn large_turn(principal: &Principal, address: IpAddr) -> Option<Turn> {
+pub(super) async fn large_turn(asker: Asker) -> Option<Turn> {
     static TURNS: LazyLock<Turns> = LazyLock::new(|| {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Turns::new((cores / 2).max(1), 1)
     });
     // They are never closed.
-    TURNS.take(&Asker::new(principal, address)).await.ok()
+    TURNS.take(&asker).await.ok()
 }
 
 #[cfg(test)]
@@ -80,6 +78,20 @@ mod tests {
         let partitions = vec![fetch_request::Partition::default(); partitions];
         let topics = vec![fetch_request::Topic { partitions, ..Default::default() }];
         frame(ApiKey::Fetch, &FetchRequest { topics, ..Default::default() })
+    }
+
+    #[test]
+    fn many_tagged_fields_make_a_request_large_but_do_not_count_against_the_limit_for_items() {
+        const TAGS: u16 = 9_000;
+        let two_bytes =
+            |number: u16| [u8::try_from(number % 128).unwrap() + 128, u8::try_from(number / 128).unwrap()];
+        // The header of Produce 9, with correlation ID 1 and no client ID. Each tagged field has one byte.
+        let mut frame = [ApiKey::Produce.code(), 9, 0, 1, -1].map(i16::to_be_bytes).concat();
+        frame.extend(two_bytes(TAGS));
+        frame.extend((128..128 + TAGS).flat_map(|tag| two_bytes(tag).into_iter().chain([1, 0])));
+        let frame = Bytes::from(frame);
+        assert!(is_large(&frame, || false));
+        assert!(RequestHeader::decode(&mut Decoder::new(frame).with_items_max(1)).is_ok());
     }
 
     #[test]

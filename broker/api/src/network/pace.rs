@@ -105,13 +105,17 @@ impl Pace {
     }
 
     /// Waits behind the client's other connections, and then behind the user's other clients if those queue up too.
-    pub(super) async fn place(&self) -> Place {
-        let of_client = self.of_client.place().await;
-        let of_user = match &self.of_user {
-            Some(queue) if queue.is_queueing(Instant::now()) => queue.place().await,
-            _ => None,
-        };
-        Place { _of_client: of_client, of_user }
+    pub(super) fn place(&self) -> impl Future<Output = Place> + use<> {
+        // Not the client's whole queue: each reference to it counts as a connection.
+        let (places, of_user) = (Arc::clone(&self.of_client.places), self.of_user.clone());
+        async move {
+            let of_client = places.acquire_owned().await.ok();
+            let of_user = match of_user {
+                Some(queue) if queue.is_queueing(Instant::now()) => queue.place().await,
+                _ => None,
+            };
+            Place { _of_client: of_client, of_user }
+        }
     }
 
     /// A connection has dispatched requests for this time.

@@ -12,8 +12,9 @@ use futures_util::{FutureExt, StreamExt};
 use ottla_partitions::replication::peer::{Peer, PeerError};
 use ottla_security::properties::Properties;
 use ottla_security::sasl::scram::ScramMechanism;
+use ottla_security::turns::Asker;
 use ottla_security::{
-    CredentialSnapshot, Credentials, ListenerSecurity, Memory, PeerSecurity, SecurityProtocol,
+    CredentialSnapshot, Credentials, ListenerSecurity, Memory, PeerSecurity, Principal, SecurityProtocol,
 };
 use ottla_wire::decode::Decoder;
 use ottla_wire::encode::{Encoder, Records, encode_response_frame};
@@ -590,4 +591,51 @@ async fn answers_that_are_built_late_count_before_the_next_one_is_built() {
         _ = stream.read_u8().await;
         assert!((1..=4).contains(&built.load(Ordering::Relaxed)), "{built:?} with {opens_at}");
     }
+}
+
+#[tokio::test]
+async fn an_answer_does_not_send_a_large_request_to_the_back_of_its_queue() {
+    const METADATA: u8 = 3;
+    const WAITING: u16 = 14;
+    const FIRST: u16 = 33_000;
+    const SECOND: u16 = 33_001;
+    let request = |length: u16| {
+        let mut frame = [&u32::from(length).to_be_bytes()[..], &[0, METADATA]].concat();
+        frame.resize(4 + usize::from(length), 0);
+        frame
+    };
+    // The server shares this thread, and each pause lets it do all that it can.
+    let settle = async || {
+        for _ in 0..50 {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    let (gate, (dispatched, mut lengths)) =
+        (CancellationToken::new(), tokio::sync::mpsc::unbounded_channel());
+    let opened = gate.clone();
+    let handler: Handler = Arc::new(move |_: &mut Client, frame: Bytes| {
+        dispatched.send(u16::try_from(frame.len()).unwrap()).unwrap();
+        let opened = opened.clone();
+        Answer::Waiting(Box::pin(async move {
+            opened.cancelled().await;
+            let mut encoder = Encoder::new();
+            encoder.i8(1);
+            encoder.finish().into()
+        }))
+    });
+    let memory: &'static Memory = Box::leak(Box::default());
+    memory.set_max(64 << 20);
+    let server = Server::with_memory(SecurityProtocol::Plaintext, &properties(&[]), handler, memory).await;
+    let turn = large_requests::large_turn(Asker::new(&Principal::anonymous(), server.address.ip())).await;
+    let mut first = TcpStream::connect(server.address).await.unwrap();
+    first.write_all(&[request(WAITING), request(FIRST)].concat()).await.unwrap();
+    assert_eq!(lengths.recv().await, Some(WAITING));
+    settle().await;
+    let mut second = TcpStream::connect(server.address).await.unwrap();
+    second.write_all(&request(SECOND)).await.unwrap();
+    settle().await;
+    gate.cancel();
+    first.read_u8().await.unwrap();
+    drop(turn);
+    assert_eq!(tokio::time::timeout(PATIENCE, lengths.recv()).await.unwrap(), Some(FIRST));
 }
