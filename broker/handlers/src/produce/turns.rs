@@ -37,15 +37,14 @@ pub(super) async fn append_deferred(
         return;
     };
     let _memory = Memory::of_process().charge(call.request_bytes);
-    let mut took = in_turns(&context.small_batches, &asker, append, response, Append::small_batch).await;
+    let count = |took| context.quotas.count_time(&call.principal, call.client_name(), took);
+    in_turns(&context.small_batches, &asker, count, append, response, Append::small_batch).await;
     if append.has_deferred() {
         let has_caught_up = append.deferred_need_schemas() && context.schemas.try_to_catch_up().await;
         let patience = if has_caught_up { Patience::CaughtUp } else { Patience::Behind };
         let large_batch = |append: &mut Append, batch: &Deferred| append.large_batch(batch, patience);
-        took += in_turns(&context.large_batches, &asker, append, response, large_batch).await;
+        in_turns(&context.large_batches, &asker, count, append, response, large_batch).await;
     }
-    let wait_ms = context.quotas.count_time(&call.principal, call.client_name(), took);
-    response.throttle_time_ms = response.throttle_time_ms.max(wait_ms);
 }
 
 /// Counts the bytes of a request that waits. `None`: its batches are refused.
@@ -60,24 +59,24 @@ fn wait_with(turns: &Turns, asker: &Asker, bytes: usize, acks: i16) -> Option<Ta
     }
 }
 
-/// Does `work` with each batch that is deferred now. Returns how long it has computed.
+/// Does `work` with each batch that is deferred now. `count` gets the time of each at once, because the client can hang up before
+/// the last one. It returns the throttle time.
 async fn in_turns(
     turns: &Turns,
     asker: &Asker,
+    count: impl Fn(Duration) -> i32,
     append: &mut Append,
     response: &mut ProduceResponse,
     work: impl Fn(&mut Append, &Deferred) -> PartitionResponse,
-) -> Duration {
-    let mut took = Duration::ZERO;
+) {
     let mut queue = Queue::new(turns, asker);
     for batch in append.take_deferred() {
         // Nobody closes the semaphores, so this does not fail.
         let _turn = queue.next_turn(append.charge_to_wait_for(&batch)).await;
         let began = Instant::now();
         batch.place.put(response, aside(|| work(append, &batch)));
-        took += began.elapsed();
+        response.throttle_time_ms = response.throttle_time_ms.max(count(began.elapsed()));
     }
-    took
 }
 
 /// One request in the queue that all connections of a user at one address share.
