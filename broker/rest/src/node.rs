@@ -47,7 +47,7 @@ impl Node {
         let node = Arc::new(Self {
             requests: Places::new(REQUESTS_MAX, REQUESTS_PER_CLIENT_MAX),
             relays: Places::new(RELAYS_MAX, RELAYS_PER_CLIENT_MAX),
-            turns: Turns::default(),
+            turns: Turns::for_long_steps(),
             memory: Capacity::new(Memory::of_process().max().max(MEMORY_BYTES_MIN) >> 10),
             metrics: Metrics::default(),
             users: Mutex::default(),

@@ -19,7 +19,7 @@ use crate::memory::Memory;
 const SEMAPHORES_KEPT: usize = 1_000;
 /// Turns of one client at the same time with work that mostly waits for other brokers.
 const WAITS_PER_CLIENT_MAX: usize = 16;
-/// Turns at the same time with work that asks other brokers dozens of questions at once.
+/// Turns at the same time with work that asks other brokers dozens of questions at once, or looks at all replicas.
 const SURVEYS_MAX: usize = 8;
 /// And those of one client.
 const SURVEYS_PER_CLIENT_MAX: usize = 2;
@@ -156,7 +156,7 @@ impl Turns {
         Self::new(Semaphore::MAX_PERMITS, WAITS_PER_CLIENT_MAX)
     }
 
-    /// For work that asks other brokers dozens of questions at once.
+    /// For work that asks other brokers dozens of questions at once, or looks at all replicas.
     pub fn for_surveys() -> Self {
         Self::new(SURVEYS_MAX, SURVEYS_PER_CLIENT_MAX)
     }
@@ -170,6 +170,12 @@ impl Turns {
     pub fn for_computing() -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Self::new(cores, (cores - 1).max(1))
+    }
+
+    /// For computing that cannot stop halfway and can take long. A user has one turn at a time, and leaves a second one to the others.
+    pub fn for_long_steps() -> Self {
+        let turns = Self::new(2, 1);
+        Self { turn: Capacity { users: ByAsker::new(1), ..turns.turn }, ..turns }
     }
 
     /// For [`Self::step_by_step`]. They leave half of the current runtime's threads to other work, if it has more than one.
@@ -333,6 +339,15 @@ mod tests {
             drop(taken);
             assert!(capacity.try_take(&at(0), 48).is_some());
         }
+    }
+
+    #[test]
+    fn the_long_steps_of_one_user_do_not_hold_up_another() {
+        let turns = Turns::for_long_steps();
+        let begin = |user: &str, host: u8| turns.take(&asker(user, host)).now_or_never();
+        let of_eve: Vec<_> = (0..10).filter_map(|host| begin("eve", host)).collect();
+        let of_bob = begin("bob", 0);
+        assert!(of_eve.len() == 1 && of_bob.is_some() && begin("alice", 0).is_none());
     }
 
     #[test]
