@@ -74,8 +74,8 @@ impl Port {
         let bytes = stated.unwrap_or(usize::MAX).min(BODY_BYTES_MAX);
         let busy = || Reason::TooManyRequests.because("Too many large requests are in progress: try again");
         let asker = Asker::from(identity);
-        let _of_client = self.clients.wait_with(&asker, bytes).ok_or_else(busy)?;
-        let _of_all = self.bodies.try_take(&asker, bytes >> 10).ok_or_else(busy)?;
+        let of_client = self.clients.wait_with(&asker, bytes).ok_or_else(busy)?;
+        let of_all = self.bodies.try_take(&asker, bytes >> 10).ok_or_else(busy)?;
         call.body = tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, BODY_BYTES_MAX))
             .await
             .map_err(|_| Reason::SlowRequest.because("The request body did not arrive in time"))?
@@ -84,7 +84,7 @@ impl Port {
             return Err(Reason::UnsupportedMediaType
                 .because("The body must be JSON: send 'Content-Type: application/json'"));
         }
-        self.context.ask_registry(identity, call).await
+        self.context.ask_registry_with(Arc::new((of_client, of_all)), identity, call).await
     }
 }
 

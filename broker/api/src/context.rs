@@ -105,6 +105,8 @@ pub struct BrokerContext {
     pub initializations: Turns,
     /// For requests for the offsets of share groups.
     pub share_descriptions: Turns,
+    /// For DescribeLogDirs requests.
+    pub log_dir_descriptions: Turns,
     /// For commands to the controller that need no right on the cluster.
     pub changes: Turns,
     /// Brokers that have left and are still listed for clients.
@@ -201,6 +203,7 @@ impl BrokerContext {
             small_batches: Turns::for_computing(),
             initializations: Turns::for_waits(),
             share_descriptions: Turns::for_surveys(),
+            log_dir_descriptions: Turns::for_surveys(),
             changes: Turns::for_changes(),
             features: &SUPPORTED,
             security,

@@ -8,6 +8,7 @@
 //! | [`authorization`] | checks what a client may do, on every port |
 //! | [`context`] | what handlers use of the broker |
 //! | [`identity`], [`relay`] | clients that use HTTP, and Kafka requests in their name |
+//! | [`hang_ups`] | work that goes on when its client has left |
 //! | [`registry`] | requests to the schema registry |
 //! | [`options`] | the broker's settings |
 //! | [`quotas`] | limits for clients |
@@ -30,6 +31,7 @@ pub mod context;
 pub mod deleted_topics;
 pub mod departed;
 pub mod expressions;
+pub mod hang_ups;
 pub mod identity;
 pub mod loggers;
 pub mod metrics;

@@ -4,6 +4,7 @@
 //! its id never changes and needs no such wait. If the leader stays out of reach, we answer with what this broker has, so that producers
 //! and consumers can continue. But we never say that something does not exist without having caught up.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::authorization::Operation;
 use crate::context::BrokerContext;
+use crate::hang_ups::outlive_caller;
 use crate::identity::Identity;
 use crate::quotas::QuotaKind;
 use crate::relay::CLIENT_ID;
@@ -32,6 +34,9 @@ const THROTTLE_MAX: Duration = Duration::from_secs(2);
 pub struct RegistryQueues {
     reads: Turns,
     changes: Turns,
+    /// For changes that other brokers pass on. With the same turns, two brokers that each take the other for the leader would wait for
+    /// each other.
+    forwarded: Turns,
 }
 
 /// One request of one client.
@@ -45,11 +50,21 @@ struct Asking<'a> {
 impl BrokerContext {
     /// The body of the response to a request.
     pub async fn ask_registry(&self, identity: &Identity, call: Call) -> Result<Bytes, Refusal> {
+        self.ask_registry_with((), identity, call).await
+    }
+
+    /// The same, for a caller that has `permits` for the body. They last as long as a change is at the leader, even if the caller leaves.
+    pub async fn ask_registry_with(
+        &self,
+        permits: impl Clone + Send + Sync + 'static,
+        identity: &Identity,
+        call: Call,
+    ) -> Result<Bytes, Refusal> {
         let counters = &self.schemas.counters;
         counters.requests.add(1);
         let asking = Asking { context: self, identity, request: Request::parse(&call)?, call: &call };
         let mut last_refusal = None;
-        let answer = timeout(REQUEST_TIMEOUT, asking.answer(&mut last_refusal)).await;
+        let answer = timeout(REQUEST_TIMEOUT, asking.answer(&permits, &mut last_refusal)).await;
         let answer =
             answer.unwrap_or_else(|_| Err(last_refusal.unwrap_or_else(|| self.schemas.unavailable())));
         match &answer {
@@ -84,7 +99,12 @@ impl BrokerContext {
     /// Makes a change that another broker has passed on. The client's rights are checked again.
     pub async fn change_registry(&self, identity: &Identity, call: Call) -> Result<Bytes, Refusal> {
         let asking = Asking { context: self, identity, request: Request::parse(&call)?, call: &call };
-        let changed = timeout(REQUEST_TIMEOUT, asking.change_here()).await;
+        let (queues, asker) = (&self.registry_queues.forwarded, Asker::from(identity));
+        let in_turn = async {
+            let _first = (queues.first_in_queue(&asker).await, queues.first_of_user(&asker).await);
+            asking.change_here().await
+        };
+        let changed = timeout(REQUEST_TIMEOUT, in_turn).await;
         changed.map_err(|_| {
             Reason::TimedOut.because("The change was not committed in time; it may still take effect")
         })?
@@ -93,7 +113,11 @@ impl BrokerContext {
 
 impl Asking<'_> {
     /// `last_refusal`: why the last attempt at a change has failed, for a client that runs out of time.
-    async fn answer(&self, last_refusal: &mut Option<Refusal>) -> Result<Bytes, Refusal> {
+    async fn answer(
+        &self,
+        permits: &(impl Clone + Send + Sync + 'static),
+        last_refusal: &mut Option<Refusal>,
+    ) -> Result<Bytes, Refusal> {
         if let Some(answer) = self.read().await? {
             return Ok(answer);
         }
@@ -104,18 +128,18 @@ impl Asking<'_> {
         };
         keep_to_quota(count(0)).await?;
         count(self.call.body.len() as u64);
-        let first_of_user = queues.first_of_user(&asker).await;
+        let turn = Arc::new((queues.first_of_user(&asker).await, first, permits.clone()));
         let is_passing = |refusal: &Refusal| {
             refusal.is(Reason::NoLeader) || (refusal.is(Reason::LeaderLost) && self.request.is_repeatable())
         };
         let answer = loop {
-            match self.change().await {
+            match self.change(Arc::clone(&turn)).await {
                 Err(refusal) if is_passing(&refusal) => *last_refusal = Some(refusal),
                 answer => break answer?,
             }
             sleep(RETRY_PAUSE).await;
         };
-        drop((first_of_user, first));
+        drop(turn);
         // Lookups by id do not catch up. After a permanent delete, they should not find the schema here.
         self.context.schemas.try_to_catch_up().await;
         Ok(answer)
@@ -164,7 +188,8 @@ impl Asking<'_> {
         self.context.schemas.compute(timed).await
     }
 
-    async fn change(&self) -> Result<Bytes, Refusal> {
+    /// The leader goes on with a change whose client has left, so a change that is passed on keeps `turn` until the leader answers.
+    async fn change(&self, turn: impl Send + 'static) -> Result<Bytes, Refusal> {
         let schemas = &self.context.schemas;
         if !schemas.has_topic() {
             schemas.catch_up().await;
@@ -179,14 +204,11 @@ impl Asking<'_> {
         }
         let Call { method, target, body } = self.call;
         let sender = self.identity.as_sender();
-        schemas
-            .forward(&ChangeSchemas {
-                sender,
-                method: method.into(),
-                target: target.into(),
-                body: body.clone(),
-            })
-            .await
+        let change =
+            ChangeSchemas { sender, method: method.into(), target: target.into(), body: body.clone() };
+        let forwarder = Arc::clone(schemas);
+        let answer = outlive_caller(turn, async move { forwarder.forward(&change).await }).await;
+        answer.unwrap_or_else(|| Err(schemas.unavailable()))
     }
 
     async fn change_here(&self) -> Result<Bytes, Refusal> {

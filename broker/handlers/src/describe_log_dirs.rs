@@ -8,6 +8,7 @@ use ottla_api::authorization::Operation;
 use ottla_api::context::BrokerContext;
 use ottla_link::log_limit::LogLimit;
 use ottla_partitions::{HeldReplica, LogDir};
+use ottla_security::turns::Asker;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::describe_log_dirs_response::{Partition, Result as Directory, Topic};
 use ottla_wire::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
@@ -25,9 +26,16 @@ pub(super) fn handle(context: &Arc<BrokerContext>, call: Call, request: Describe
         // Versions without the field: an empty list says it all.
         return call.ready(&DescribeLogDirsResponse { error_code: code.code(), ..Default::default() });
     }
+    let asker = Asker::from(&call);
     call.waiting(async move {
+        let turn = context.log_dir_descriptions.take(&asker).await;
         // Disks may be slow to say how full they are.
-        let described = tokio::task::spawn_blocking(move || describe(&context, &request)).await;
+        let described = tokio::task::spawn_blocking(move || {
+            // The turn lasts as long as the work, even if the client has gone.
+            let _turn = turn;
+            describe(&context, &request)
+        })
+        .await;
         described.unwrap_or_else(|error| {
             static FAILED: LogLimit = LogLimit::of_events();
             if let Some(left_out) = FAILED.line(&()) {

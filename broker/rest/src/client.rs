@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use ottla_api::BrokerContext;
 use ottla_api::authorization::{Access, Operation};
+use ottla_api::hang_ups::outlive_caller;
 use ottla_api::identity::Identity;
 use ottla_api::relay::CLIENT_ID;
 use ottla_link::control_runtime::aside;
@@ -15,11 +16,11 @@ use ottla_security::memory::{Charge, Memory};
 use ottla_security::turns::{Asker, Taken};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::Request;
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::error::{Code, RestError, Result};
-use crate::limits::{PATIENCE, QUICK_BYTES_MAX, RETRY_PAUSE};
+use crate::limits::{ABANDONED_MAX, PATIENCE, QUICK_BYTES_MAX, RETRY_PAUSE};
 use crate::node::{Node, Place, User};
 use crate::throttle::Quota;
 
@@ -101,8 +102,10 @@ impl Client {
         version: i16,
     ) -> Result<R::Response> {
         let busy = |_| Code::TOO_MANY.because("too many requests are waiting for brokers; try again later");
-        let _place = timeout(PATIENCE, self.node.relays.wait(&self.asker)).await.map_err(busy)??;
-        self.ask_now(broker, request, version).await
+        let place = timeout(PATIENCE, self.node.relays.wait(&self.asker)).await.map_err(busy)??;
+        let (client, request) = (self.clone(), request.clone());
+        let exchange = async move { client.ask_now(broker, &request, version).await };
+        finish_exchange(place, exchange).await.unwrap_or_else(|| Err(RestError::stopping()))
     }
 
     /// The same without a place, for callers whose number has a limit of its own.
@@ -195,6 +198,26 @@ impl Client {
     }
 }
 
+/// An exchange that is dropped halfway closes its connection, and the broker still does the work. So it goes on if its caller leaves, and
+/// keeps its place. But not for long: readers give up on a broker that hangs, and need their places for the others.
+async fn finish_exchange<T: Send + 'static>(
+    place: Place,
+    exchange: impl Future<Output = T> + Send + 'static,
+) -> Option<T> {
+    let (_caller, has_left) = oneshot::channel::<()>();
+    let abandoned = async move {
+        let _ = has_left.await;
+        sleep(ABANDONED_MAX).await;
+    };
+    let exchange = async move {
+        tokio::select! {
+            response = exchange => Some(response),
+            () = abandoned => None,
+        }
+    };
+    outlive_caller(place, Box::pin(exchange)).await.flatten()
+}
+
 /// Also returns how long the work has used a thread, without its waits.
 async fn time_steps<T>(work: impl Future<Output = T>) -> (T, Duration) {
     let (mut work, mut took) = (pin!(work), Duration::ZERO);
@@ -233,7 +256,21 @@ pub(crate) async fn retry<T, Attempt: Future<Output = Result<T>>>(
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt;
+
     use super::*;
+    use crate::node::Places;
+
+    #[tokio::test]
+    async fn an_exchange_keeps_its_place_for_a_while_after_its_caller_has_left() {
+        let (places, eve) = (Places::new(8, 1), Asker::named("eve"));
+        let (_broker_that_hangs, response) = oneshot::channel::<()>();
+        let (place, began) = (places.take(&eve, "things").unwrap(), Instant::now());
+        assert!(finish_exchange(place, response).now_or_never().is_none());
+        assert!(places.take(&eve, "things").is_err());
+        drop(timeout(PATIENCE, places.wait(&eve)).await.unwrap().unwrap());
+        assert!(began.elapsed() >= ABANDONED_MAX);
+    }
 
     #[tokio::test]
     async fn all_steps_count_unless_they_have_counted_already() {

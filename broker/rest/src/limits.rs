@@ -72,6 +72,8 @@ pub(crate) const MESSAGE_CHARACTERS_MAX: usize = 400;
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 /// How long a stream may be silent between two records. A little later, the port would close it without a word.
 pub(crate) const STREAM_IDLE_MAX: Duration = Duration::from_secs(60);
+/// How long a Kafka request goes on when nobody waits for its response any more. That is enough for a fetch that waits for records.
+pub(crate) const ABANDONED_MAX: Duration = Duration::from_secs(2);
 /// The pause before a Kafka request is sent again.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How long requests and consumer instances can delay a node that stops.

@@ -16,9 +16,9 @@ pub trait Message: Sized {
 }
 
 /// A request and what answers it.
-pub trait Request: Message {
+pub trait Request: Message + Clone + Send + Sync + 'static {
     /// The answer.
-    type Response: Message;
+    type Response: Message + Send + 'static;
     /// The API.
     const KEY: ApiKey;
 }

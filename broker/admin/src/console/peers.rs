@@ -12,9 +12,12 @@ use ottla_wire::messages::Request;
 use parking_lot::Mutex;
 
 use ottla_api::context::BrokerContext;
+use ottla_api::hang_ups::outlive_caller;
 use ottla_partitions::replication::answer_memory::on_behalf_of;
 use ottla_partitions::replication::peer::{Peer, PeerError};
 use ottla_security::turns::Asker;
+
+use crate::operations::TURN;
 
 /// Idle connections that are kept for each broker.
 const IDLE_MAX: usize = 4;
@@ -26,10 +29,13 @@ tokio::task_local! {
     pub(super) static CALLER: Asker;
 }
 
+/// By broker, each with the address that it leads to.
+type Idle = HashMap<i32, Vec<(String, Peer)>>;
+
 /// The connections that are not in use.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub(super) struct Peers {
-    idle: Mutex<HashMap<i32, Vec<(String, Peer)>>>,
+    idle: Arc<Mutex<Idle>>,
 }
 
 /// Why a broker was not asked or did not answer.
@@ -44,6 +50,8 @@ pub(super) enum AskError {
 
 impl Peers {
     /// Asks a broker. A large answer waits until the caller has room for it.
+    ///
+    /// If the caller leaves, the exchange goes on and keeps its turn. Otherwise each hang-up would cost a connection.
     pub(super) async fn call<R: Request>(
         &self,
         context: &Arc<BrokerContext>,
@@ -52,7 +60,10 @@ impl Peers {
         version: i16,
     ) -> Result<R::Response, AskError> {
         let caller = CALLER.try_with(Asker::clone).unwrap_or_default();
-        on_behalf_of(caller, Box::pin(self.ask(context, broker, request, version))).await
+        let (peers, context, request) = (self.clone(), Arc::clone(context), request.clone());
+        let exchange = Box::pin(async move { peers.ask(&context, broker, &request, version).await });
+        let answer = outlive_caller(TURN.try_with(Arc::clone).ok(), on_behalf_of(caller, exchange)).await;
+        answer.unwrap_or(Err(AskError::Unreachable(broker)))
     }
 
     /// A connection that was idle may have been closed: then a new one is tried.

@@ -5,10 +5,10 @@ use std::time::Duration;
 use ottla_link::{ControllerClient, Decided, ImageHandle, Question};
 use ottla_proto::controller as proto;
 use ottla_wire::error_code::ErrorCode;
-use tracing::Instrument;
 
 use super::OperationError;
 use super::audit::Author;
+use crate::hang_ups;
 
 /// Kafka's error code of a controller's answer.
 pub fn code_of(code: i32) -> ErrorCode {
@@ -90,12 +90,7 @@ async fn outlive_caller<T: Send + 'static>(
     turn: impl Send + 'static,
     change: impl Future<Output = Result<T, OperationError>> + Send + 'static,
 ) -> Result<T, OperationError> {
-    let task = async move {
-        let changed = change.await;
-        drop(turn);
-        changed
-    };
-    tokio::spawn(task.in_current_span()).await.unwrap_or_else(|_| {
+    hang_ups::outlive_caller(turn, change).await.unwrap_or_else(|| {
         let message = "the node stopped waiting for the controller".to_owned();
         Err(OperationError::Refused(ErrorCode::RequestTimedOut, message))
     })
