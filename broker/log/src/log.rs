@@ -319,6 +319,14 @@ impl Log {
         self.segments.active().is_some_and(|active| !active.offsets.is_in_memory())
     }
 
+    /// Whether it rests with no file open, and needs no flush however much time passes.
+    pub fn is_idle(&mut self) -> bool {
+        let waits_for_flush = self.config.flush_ms != i64::MAX && self.recovery_point() < self.end_offset();
+        self.is_resting()
+            && !self.segments.all_mut().last_mut().is_some_and(Segment::holds_file)
+            && !(waits_for_flush || self.is_young() || self.has_unsynced_segments())
+    }
+
     /// Closes the file and frees the index entries of a log that nobody writes to, as for all closed segments. The
     /// next append loads them again; reads work but are a little slower. Useful after some seconds without an append.
     pub fn rest(&mut self) -> Result<(), LogError> {

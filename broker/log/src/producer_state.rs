@@ -338,6 +338,11 @@ impl ProducerState {
         self.producers.shrink_to_fit();
     }
 
+    /// Whether the logs of this process remember so many producers that even one without appends may have to forget some.
+    pub fn is_limit_tight() -> bool {
+        PRODUCERS.is_tight()
+    }
+
     /// All producers.
     pub fn producers(&self) -> impl Iterator<Item = (i64, &Producer)> {
         self.producers.iter().map(|(id, producer)| (*id, &**producer))

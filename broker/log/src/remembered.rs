@@ -51,6 +51,11 @@ impl SharedLimit {
         self.of_one_max
     }
 
+    /// Whether the partitions together remember so much that some may have to do with less.
+    pub(crate) fn is_tight(&self) -> bool {
+        self.share() < self.of_one_max
+    }
+
     fn class_of(&self, count: usize) -> Option<&Class> {
         self.classes.get((count.checked_ilog2()? as usize).min(CLASSES - 1))
     }
@@ -83,6 +88,11 @@ impl Remembered {
             class.sum.fetch_add(count, Ordering::Relaxed);
         }
         self.count = count;
+    }
+
+    /// Whether nothing is counted.
+    pub fn is_zero(&self) -> bool {
+        self.count == 0
     }
 
     /// How many the partition may have, if it has more than that.
@@ -120,8 +130,10 @@ mod tests {
         };
         let (usual, busy) = (partitions(10_000, 50), partitions(1, 5_000));
         assert_eq!(LIMIT.share(), 100_000);
+        assert!(!LIMIT.is_tight());
 
         let few = partitions(100, 100_000);
+        assert!(LIMIT.is_tight());
         assert_eq!(few[0].exceeded_share(), Some((2_000_000 - 505_000) / 100));
         assert_eq!((usual[0].exceeded_share(), busy[0].exceeded_share()), (None, None));
         drop(few);

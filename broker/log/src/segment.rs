@@ -175,6 +175,11 @@ impl Segment {
         Ok(())
     }
 
+    /// Whether it keeps its file open. A read does that too, until the next [`Self::rest`].
+    pub(crate) fn holds_file(&mut self) -> bool {
+        self.file.get_mut().is_some()
+    }
+
     /// Ends writing: adds the last entry to the time index and allows the file to close.
     pub(crate) fn deactivate(&mut self) -> Result<(), LogError> {
         // An index that rests takes no entries.

@@ -47,9 +47,14 @@ impl WrittenEnds {
 
     /// Forgets producers that the log does not know any more: it looks for them when there are more than the log has.
     pub fn retain(&mut self, count: usize, is_known: impl Fn(i64) -> bool) {
-        if self.last.len() > count {
+        if self.has_more_than(count) {
             self.last.retain(|producer_id, _| is_known(*producer_id));
         }
+    }
+
+    /// Whether it has the ends of more than so many producers.
+    pub fn has_more_than(&self, count: usize) -> bool {
+        self.last.len() > count
     }
 
     /// Leadership is lost.

@@ -253,6 +253,15 @@ impl Leader {
         least
     }
 
+    /// Whether all followers are in the ISR and have the whole log. They stay caught up until the log grows.
+    pub(crate) fn is_settled(&self, leader_end: Offset) -> bool {
+        matches!(self.pending, Pending::None)
+            && self
+                .followers
+                .iter()
+                .all(|follower| follower.log_end == leader_end && self.isr.contains(&follower.broker))
+    }
+
     pub(crate) fn try_expand(
         &mut self,
         now: Now,

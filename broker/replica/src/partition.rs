@@ -516,6 +516,15 @@ impl PartitionMachine {
 
     // --- questions ---
 
+    /// Whether [`Input::Tick`] changes nothing at this time and at all later ones, with or without a lease, until another input comes.
+    pub fn is_idle(&self, now_ms: u64) -> bool {
+        self.as_leader().is_none_or(|leader| {
+            leader.is_settled(self.log_end)
+                && self.high_watermark >= self.log_end
+                && self.predecessors.answering(now_ms).next().is_none()
+        })
+    }
+
     /// Whether an acks=all append may be taken: the committed ISR has at least `min.insync.replicas` members.
     pub fn can_accept_acks_all(&self) -> bool {
         matches!(&self.role, Role::Leader(leader) if leader.isr.len() >= effective_min(&self.options, leader))

@@ -125,6 +125,18 @@ impl World {
                 self.proposals.push((isr, partition_epoch));
             }
         }
+        self.check_idle();
+    }
+
+    /// The broker sends no ticks to an idle machine.
+    fn check_idle(&self) {
+        if self.machine.is_idle(self.now) {
+            for ms in [self.now, self.now + 86_400_000] {
+                let (mut ticked, mut out) = (self.machine.clone(), Vec::new());
+                ticked.step(Now { ms, lease_until_ms: u64::MAX }, Input::Tick, &mut out);
+                assert_eq!((&ticked, out), (&self.machine, Vec::new()), "an idle machine needs a tick");
+            }
+        }
     }
 
     /// The leader cannot know yet that the broker was replaced: it has not fetched since.
@@ -299,6 +311,7 @@ proptest! {
             world.apply(Event::Image);
         }
         prop_assert_eq!(world.machine.isr().len(), 3);
+        prop_assert!(world.machine.is_idle(world.now));
         prop_assert_eq!(world.machine.high_watermark(), Offset(world.log_end[1]));
     }
 }

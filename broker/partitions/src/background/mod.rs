@@ -1,6 +1,9 @@
 //! Periodic work for all partitions: one task each for lag, checkpoints, retention and deletion, and for the group commit of
 //! `flush.messages=1`. Disk work runs on blocking threads, and each log directory has its own tasks for it, so that a disk that hangs
 //! does not stop the work on the others. `cleaner` compacts logs.
+//!
+//! The timers that run every few seconds skip the partitions that sleep (`partition/sleep.rs`). Retention, compaction and the checkpoint
+//! of recovery points run more rarely, and look at all partitions.
 
 mod cleaner;
 
@@ -11,6 +14,7 @@ use std::time::Duration;
 
 use ottla_link::Clock;
 use ottla_link::control_runtime::on_disk;
+use ottla_log::producer_state::ProducerState;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -33,6 +37,9 @@ const FLUSH_CHECK_MS: u64 = 1_000;
 /// A log without an append for so many of those rounds gives back what it holds in memory.
 const REST_CHECK_ROUNDS: u64 = 10;
 
+/// Every so many rounds also look at sleeping partitions: a fetch session that ends or a compaction leaves memory to give back.
+const FULL_ROUNDS: u64 = 30 * REST_CHECK_ROUNDS;
+
 /// What could not be synced because the disk is full is tried again after so long.
 const FULL_DISK_PAUSE_MS: u64 = 500;
 
@@ -52,9 +59,7 @@ pub fn start(manager: &Arc<ReplicaManager>, tracker: &TaskTracker, stop: &Cancel
         tracker,
         stop,
         options.high_watermark_checkpoint_ms,
-        |manager, log_dir| {
-            manager.checkpointer_of(log_dir).write_high_watermarks();
-        },
+        checkpoint_high_watermarks,
     );
     every_in_each_directory(
         manager,
@@ -96,7 +101,9 @@ pub fn start(manager: &Arc<ReplicaManager>, tracker: &TaskTracker, stop: &Cancel
     every_on_disk(manager, tracker, stop, DELETION_CHECK_MS, ReplicaManager::bring_back);
     every_on_disk(manager, tracker, stop, SURPLUS_CHECK_MS, |manager| {
         let now_ms = manager.shared().grant.now().ms;
-        for partition in manager.partitions() {
+        // The share of a sleeping partition shrinks too.
+        let is_tight = ProducerState::is_limit_tight();
+        for partition in if is_tight { manager.partitions() } else { manager.awake_partitions() } {
             partition.maintenance().forget_surplus(now_ms);
         }
     });
@@ -113,6 +120,16 @@ pub fn start(manager: &Arc<ReplicaManager>, tracker: &TaskTracker, stop: &Cancel
                 () = group_commit(manager, log_dir) => {}
             }
         });
+    }
+}
+
+/// No offset changes while all partitions sleep.
+pub(crate) fn checkpoint_high_watermarks(manager: &ReplicaManager, log_dir: &Arc<LogDir>) {
+    let changes = manager.shared().awake.changes();
+    let is_current =
+        *log_dir.checkpointed_changes.lock() == Some(changes) && manager.awake_partitions().is_empty();
+    if !is_current && manager.checkpointer_of(log_dir).write_high_watermarks() {
+        *log_dir.checkpointed_changes.lock() = Some(changes);
     }
 }
 
@@ -148,7 +165,9 @@ async fn flush_by_time(manager: Arc<ReplicaManager>, log_dir: Arc<LogDir>, stop:
         let (manager, log_dir) = (Arc::clone(&manager), Arc::clone(&log_dir));
         let round = on_disk(move || {
             let now_ms = Clock::wall_ms();
-            for partition in manager.partitions_in(&log_dir) {
+            let is_full = rounds.is_multiple_of(FULL_ROUNDS);
+            let partitions = if is_full { manager.partitions() } else { manager.awake_partitions() };
+            for partition in partitions.iter().filter(|partition| partition.is_in(&log_dir)) {
                 partition.flusher().flush_if_due(now_ms);
                 if rounds.is_multiple_of(REST_CHECK_ROUNDS) {
                     partition.maintenance().rest_if_idle();

@@ -53,6 +53,8 @@ pub struct LogDir {
     pub stale_names: Mutex<StaleNames>,
     /// Its checkpoint files.
     pub checkpoints: Checkpoints,
+    /// How often partitions had woken up or fallen asleep when the timer last wrote the high watermarks.
+    pub(crate) checkpointed_changes: Mutex<Option<u64>>,
 }
 
 impl LogDir {
@@ -75,6 +77,7 @@ impl LogDir {
             append_pace: AppendPace::default(),
             stale_names: Mutex::default(),
             checkpoints,
+            checkpointed_changes: Mutex::default(),
         })
     }
 

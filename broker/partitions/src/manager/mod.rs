@@ -242,6 +242,18 @@ impl ReplicaManager {
         self.partitions().into_iter().filter(|partition| partition.is_in(log_dir))
     }
 
+    /// The partitions in which a timer may have work; see `partition/sleep.rs`.
+    pub(crate) fn awake_partitions(&self) -> Vec<Arc<Partition>> {
+        let (ids, topics) = (self.shared.awake.ids(), self.topics.read());
+        let mut partitions = Vec::with_capacity(ids.len());
+        for of_topic in ids.chunk_by(|one, next| one.topic_id == next.topic_id) {
+            if let Some(topic) = topics.by_id.get(&of_topic[0].topic_id) {
+                partitions.extend(of_topic.iter().filter_map(|id| topic.partitions.get(&id.index)).cloned());
+            }
+        }
+        partitions
+    }
+
     /// Where a broker listens for other brokers.
     pub fn broker_endpoint(&self, broker: BrokerId) -> Option<(String, u16)> {
         let image = self.image.load();
@@ -347,7 +359,7 @@ impl ReplicaManager {
     /// renewed after it had run out.
     pub fn tick(&self) {
         let image = self.image.load_full();
-        for partition in self.partitions() {
+        for partition in self.awake_partitions() {
             if partition.is_leader() {
                 partition.tick(&|broker| eligibility(&image, broker, partition.id()));
             }

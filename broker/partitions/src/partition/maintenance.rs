@@ -37,7 +37,8 @@ impl Maintenance<'_> {
         state.refused.expire(monotonic_ms);
     }
 
-    /// Lets a log that nobody has appended to since the last call give its files and buffers back.
+    /// Lets a log that nobody has appended to since the last call give its files and buffers back. The partition then falls
+    /// asleep, unless a timer has work there.
     pub fn rest_if_idle(&self) {
         let mut state = self.partition.lock();
         let Some(end) = state.log.as_deref().map(Log::end_offset) else { return };
@@ -49,8 +50,9 @@ impl Maintenance<'_> {
             let mut wakes = Wakes::default();
             self.partition.broken(&mut state, &error, &mut wakes);
             drop(state);
-            wakes.run();
+            return wakes.run();
         }
+        state.sleep_if_idle(self.partition.shared.grant.now().ms);
     }
 
     /// Drops segments that are too old or too many. Gives the renamed files, which are removed later.

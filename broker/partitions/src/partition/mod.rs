@@ -16,6 +16,7 @@
 //! | `transactions` | `Transactions` verifies transactions, writes markers and lists producers |
 //! | `flush` | `Flusher` brings records to the disk |
 //! | `maintenance` | `Maintenance` applies retention and releases memory |
+//! | `sleep` | lets the timers skip a partition that has nothing to do |
 //! | `moves` | `Move` copies the log to another directory |
 //! | `lock` | the lock, under which nobody may sync |
 //! | `waiting` | the requests that wait for the partition |
@@ -33,6 +34,7 @@ pub(crate) mod moves;
 pub(crate) mod read;
 mod read_tiered;
 mod refused_batches;
+mod sleep;
 pub(crate) mod traffic;
 pub(crate) mod transactions;
 pub(crate) mod view;
@@ -57,6 +59,7 @@ use self::leader::is_lease_long_over;
 use self::lock::{Locked, PartitionLock};
 use self::moves::Moving;
 use self::refused_batches::RefusedBatches;
+use self::sleep::Sleep;
 use self::traffic::PartitionTraffic;
 use self::transactions::TransactionVerifier;
 use self::waiting::WaitingRequests;
@@ -106,6 +109,7 @@ pub struct State {
     early_roll_ms: u64,
     /// The log's end when it was last looked at whether somebody appends; -1: not yet.
     end_seen: Offset,
+    sleep: Sleep,
 }
 
 impl State {
@@ -197,7 +201,7 @@ pub struct Partition {
     pub(crate) recovered: Option<Recovered>,
     /// The same as in the state, readable without the lock: work for one directory must not wait for a partition in another.
     log_dir: ArcSwap<LogDir>,
-    state: PartitionLock<State>,
+    state: PartitionLock,
 }
 
 impl Partition {
@@ -242,7 +246,9 @@ impl Partition {
             refused: RefusedBatches::default(),
             early_roll_ms: shared.grant.clock().monotonic_ms(),
             end_seen: Offset::UNKNOWN,
+            sleep: Sleep::awake(&shared.awake, id),
         };
+        let awake = Arc::clone(&shared.awake);
         Self {
             id,
             topic,
@@ -254,7 +260,7 @@ impl Partition {
             flushed_ms: AtomicI64::new(i64::MIN),
             recovered,
             log_dir: ArcSwap::new(Arc::clone(&state.log_dir)),
-            state: PartitionLock::new(state),
+            state: PartitionLock::new(state, awake, id),
         }
     }
 
@@ -348,16 +354,16 @@ impl Partition {
         leads && self.shared.grant.is_undisputed()
     }
 
-    pub(crate) fn lock(&self) -> Locked<'_, State> {
+    pub(crate) fn lock(&self) -> Locked<'_> {
         self.state.lock()
     }
 
     /// For work that can be left for the next time.
-    pub(super) fn try_lock(&self) -> Option<Locked<'_, State>> {
+    pub(super) fn try_lock(&self) -> Option<Locked<'_>> {
         self.state.try_lock()
     }
 
-    /// Runs work under the lock, and then wakes those whom it names.
+    /// Runs work under the lock, and then wakes the requests that it has completed.
     pub(crate) fn locked<T>(&self, work: impl FnOnce(&mut State, &mut Wakes) -> T) -> T {
         let mut wakes = Wakes::default();
         let result = work(&mut self.state.lock(), &mut wakes);

@@ -365,6 +365,13 @@ impl TransactionVerifier {
         }
     }
 
+    /// Whether [`Self::limit`] and [`Self::expire`] have nothing to do.
+    pub(super) fn is_idle(&self, log: &Log) -> bool {
+        self.verifications.weight() == 0
+            && self.counted.is_zero()
+            && !self.ends.has_more_than(log.producers().len())
+    }
+
     /// The replica no longer leads.
     pub(super) fn clear(&mut self) {
         self.verifications.clear();

@@ -131,6 +131,11 @@ impl WaitingRequests {
         }
     }
 
+    /// Whether only fetches wait. They need no timer of the partition.
+    pub(super) fn has_no_replies(&self) -> bool {
+        self.acks.is_empty() && self.syncs.is_empty() && self.deletions.is_empty()
+    }
+
     /// Forgets the replies whose clients are gone.
     pub(super) fn drop_abandoned(&mut self) {
         let is_wanted = |wait: &Wait| Arc::strong_count(&wait.waiter) > 1;

@@ -390,6 +390,26 @@ async fn a_follower_cuts_what_its_new_leader_does_not_have() {
     stop.cancel();
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn leaders_and_followers_sleep_between_records() {
+    let (one, two, _, stop) = pair(2).await;
+    let all_sleep = || {
+        let awake = [one.manager.awake_partitions(), two.manager.awake_partitions()].concat();
+        for partition in &awake {
+            partition.flusher().flush_if_due(Clock::wall_ms());
+            partition.maintenance().rest_if_idle();
+        }
+        awake.is_empty()
+    };
+    for end in [1, 2].map(Offset) {
+        eventually("sleep", all_sleep).await;
+        one.partition(0).as_leader().append(batch("value"), -1, Clock::wall_ms()).unwrap();
+        eventually("the commit", || two.partition(0).high_watermark() == end).await;
+        assert_eq!([&one, &two].map(|broker| broker.manager.awake_partitions().len()), [1, 1]);
+    }
+    stop.cancel();
+}
+
 /// A leader that leaves the ISR with its leadership, as when its broker stops or is drained, fetches nothing before it has heard of that,
 /// and answers clients meanwhile.
 #[tokio::test(flavor = "multi_thread")]

@@ -2,10 +2,12 @@
 //!
 //! | module | contents |
 //! |---|---|
+//! | `awake` | the partitions that the timers look at |
 //! | `coordinator_loads` | coordinators that are reading their partitions |
 //! | `rolls` | limits how often logs close small segments |
 //! | `unreachable` | leaders that may be dead |
 
+pub(crate) mod awake;
 mod coordinator_loads;
 mod rolls;
 pub mod unreachable;
@@ -21,6 +23,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use uuid::Uuid;
 
+use self::awake::AwakePartitions;
 use self::coordinator_loads::{LoadReport, Loads};
 use self::rolls::EarlyRolls;
 use self::unreachable::Unreachable;
@@ -49,7 +52,7 @@ pub struct IsrProposal {
     pub partition_epoch: PartitionEpoch,
 }
 
-/// Whom a partition follows from now on.
+/// The leader that a partition follows from now on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Following {
     /// The partition.
@@ -168,6 +171,7 @@ pub struct ReplicaShared {
     /// How fast partitions are moved.
     pub throttles: Throttles,
     pub(crate) early_rolls: EarlyRolls,
+    pub(crate) awake: Arc<AwakePartitions>,
     /// A log was cut: its recovery point is to be checkpointed, which may be too large now.
     pub log_was_cut: Notify,
     /// Replicas lie elsewhere than before: the controller is to be told.
@@ -198,6 +202,7 @@ impl ReplicaShared {
             unreachable: Unreachable::default(),
             throttles: Throttles::default(),
             early_rolls: EarlyRolls::default(),
+            awake: Arc::default(),
             log_was_cut: Notify::new(),
             placement_changed: Notify::new(),
             counters: ReplicaCounters::default(),

@@ -4,6 +4,7 @@ mod durability;
 mod images;
 mod moves;
 pub(crate) mod requests;
+mod sleep;
 mod slow_disks;
 mod transactions;
 
