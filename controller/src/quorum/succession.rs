@@ -24,7 +24,7 @@ use super::{QuorumChanges, voters_of};
 use crate::state_machine::StateMachine;
 use crate::types::RaftId;
 
-/// How often it looks.
+/// How often it looks while the leader is silent.
 const LOOK: Duration = Duration::from_millis(20);
 /// A dial that takes longer tells nothing.
 const DIAL_MAX: Duration = Duration::from_millis(500);
@@ -46,12 +46,19 @@ pub(crate) struct Succession {
 impl Succession {
     /// Runs until the controller stops; does something only while it follows a leader.
     pub(crate) async fn watch(self, stop: CancellationToken) {
-        while stop.run_until_cancelled(tokio::time::sleep(LOOK)).await.is_some() {
+        while stop.run_until_cancelled(tokio::time::sleep(self.pause())).await.is_some() {
             let Some((leader, rank)) = self.silent_leader() else { continue };
             if stop.run_until_cancelled(self.succeed(leader, rank)).await.is_none() {
                 return;
             }
         }
+    }
+
+    /// A leader hears of no other one, and has nobody to watch.
+    fn pause(&self) -> Duration {
+        let heard_ago =
+            if self.changes.raft.is_leader() { Duration::ZERO } else { self.heard.lock().elapsed() };
+        pause(self.silence, heard_ago)
     }
 
     /// The leader that this voter has not heard of for too long, and how many voters come before this one.
@@ -91,6 +98,11 @@ impl Succession {
     }
 }
 
+/// The time until the leader can count as silent. Each look before that would wake an idle node for nothing.
+fn pause(silence: Duration, heard_ago: Duration) -> Duration {
+    if heard_ago < silence { silence.saturating_sub(heard_ago) } else { LOOK }
+}
+
 /// How many voters stand before this one when a leader is gone; `None`: it has no vote.
 fn rank(voters: impl IntoIterator<Item = RaftId>, leader: RaftId, own: RaftId) -> Option<u32> {
     let heirs = voters.into_iter().filter(|voter| *voter != leader);
@@ -100,6 +112,13 @@ fn rank(voters: impl IntoIterator<Item = RaftId>, leader: RaftId, own: RaftId) -
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_next_look_is_when_the_leader_can_count_as_silent() {
+        let after = |heard_ago_ms| pause(Duration::from_millis(300), Duration::from_millis(heard_ago_ms));
+        assert_eq!([50, 299].map(after), [250, 1].map(Duration::from_millis));
+        assert_eq!([300, 5_000].map(after), [LOOK; 2]);
+    }
 
     #[test]
     fn voters_stand_in_the_order_of_their_ids_without_the_dead_leader() {
