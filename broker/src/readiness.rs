@@ -4,8 +4,6 @@
 //! A rolling restart continues with the next broker when this one is ready. If it were ready while its replicas are still behind,
 //! the next stop would leave partitions with fewer in-sync replicas than `min.insync.replicas`, and producers would have to wait.
 
-use std::sync::Arc;
-
 use ottla_metadata::image::{BrokerId, MetadataImage, PartitionImage};
 
 /// Why a broker is not ready.
@@ -44,10 +42,9 @@ impl Readiness {
 /// Replicas of a broker that are to be in sync and are not. A replica that a reassignment adds is no part of the partition yet; one
 /// of a partition without a leader has nobody to get in sync with.
 fn behind(image: &MetadataImage, broker: BrokerId) -> usize {
-    let partitions = image.topics().flat_map(|topic| &topic.partitions);
-    let is_behind = |partition: &&Arc<PartitionImage>| {
+    let partitions = image.partitions_of(broker).map(|(_, _, partition)| partition);
+    let is_behind = |partition: &&PartitionImage| {
         partition.leader.is_some()
-            && partition.replicas.contains(&broker)
             && !partition.isr.contains(&broker)
             && !partition.adding_replicas.contains(&broker)
     };

@@ -13,7 +13,7 @@ use ottla_link::{Clock, ControllerClient, Grant, ImageHandle};
 use ottla_metadata::acl::AuthorizerOptions;
 use ottla_metadata::config::DescribedConfig;
 use ottla_metadata::features::{SUPPORTED, SupportedFeature};
-use ottla_metadata::image::{BrokerId, MetadataDelta, MetadataImage, PartitionImage};
+use ottla_metadata::image::{BrokerId, MetadataDelta, MetadataImage};
 use ottla_metadata::internal_topics::{SHARE_GROUP_STATE, new_topic};
 use ottla_partitions::{FetchSessions, ReplicaManager};
 use ottla_security::publish::{Publisher, token_secret};
@@ -323,17 +323,6 @@ impl BrokerContext {
         let own = self.options.node_id;
         if nodes.iter().any(|node| node.id == own) { own } else { nodes.first().map_or(-1, |node| node.id) }
     }
-}
-
-/// The replicas of a partition that clients of a listener cannot read from: brokers that are gone, that have no such listener, or
-/// whose disk has failed.
-pub fn offline_replicas(image: &MetadataImage, partition: &PartitionImage, listener: &str) -> Vec<i32> {
-    let is_offline = |replica: &&BrokerId| {
-        let broker = image.broker(**replica).filter(|broker| !broker.fenced);
-        broker.is_none_or(|broker| address_of(broker, listener).is_none())
-            || !image.is_replica_online(partition, **replica)
-    };
-    partition.replicas.iter().filter(is_offline).map(|broker| broker.0).collect()
 }
 
 /// How clients of a listener reach a broker; `None` when it is not alive or has no such listener.

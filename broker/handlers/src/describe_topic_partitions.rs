@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_api::authorization::Operation;
 use ottla_api::context::BrokerContext;
-use ottla_api::context::{node_in, offline_replicas};
+use ottla_api::context::node_in;
 use ottla_metadata::image::{BrokerId, MetadataImage, PartitionImage, TopicImage};
 use ottla_metadata::internal_topics;
 use ottla_wire::error_code::ErrorCode;
@@ -132,7 +132,7 @@ fn describe_partition(
         isr_nodes: ids(&partition.isr),
         eligible_leader_replicas: Some(ids(&partition.eligible_leader_replicas)),
         last_known_elr: Some(ids(&partition.last_known_leader)),
-        offline_replicas: offline_replicas(image, partition, listener),
+        offline_replicas: image.offline_replicas(partition, listener),
         ..Default::default()
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_api::authorization::{Access, OPERATIONS_OMITTED, Operation};
-use ottla_api::context::{BrokerContext, NodeAddress, offline_replicas};
+use ottla_api::context::{BrokerContext, NodeAddress};
 use ottla_link::log_limit::LogLimit;
 use ottla_metadata::image::{BrokerId, MetadataImage, PartitionImage, TopicImage};
 use ottla_metadata::internal_topics;
@@ -345,7 +345,7 @@ impl View<'_> {
             leader_epoch: partition.leader_epoch.0,
             replica_nodes: partition.replicas.iter().map(|broker| broker.0).collect(),
             isr_nodes: partition.isr.iter().map(|broker| broker.0).collect(),
-            offline_replicas: offline_replicas(self.image, partition, self.listener),
+            offline_replicas: self.image.offline_replicas(partition, self.listener),
         }
     }
 }

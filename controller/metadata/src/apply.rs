@@ -11,6 +11,7 @@ use crate::image::{
     BrokerEpoch, BrokerId, BrokerRegistration, ConfigResource, ControllerRegistration, Endpoint, LeaderEpoch,
     LogIndex, LogReport, MetadataDelta, MetadataImage, PartitionEpoch, PartitionImage, TopicId, TopicImage,
 };
+use crate::topic_partitions::TopicPartitions;
 
 /// A record that does not fit the image that it is applied to. What that means for a committed entry: [`crate::refused`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -136,7 +137,7 @@ impl MetadataImage {
                     return Err(ApplyError::Invariant(index, format!("topic {name} ({id}) already exists")));
                 }
                 delta.topics.insert(id);
-                self.put_topic(Arc::new(TopicImage { id, name, partitions: Vec::new() }));
+                self.put_topic(Arc::new(TopicImage { id, name, partitions: TopicPartitions::default() }));
             }
             Record::RemoveTopic(record) => {
                 let id = TopicId(uuid(index, &record.topic_id)?);
@@ -226,6 +227,7 @@ impl MetadataImage {
             None => return Err(missing("the partitions before it are missing")),
         };
         self.count_replicas(old.as_ref().map_or(&[], |old| &old.replicas), &partition.replicas);
+        self.partition_index.update((id, record.partition), old.as_deref(), Some(&partition));
         delta.topics.insert(id);
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! The metadata image: one immutable value with everything that is committed.
 //!
 //! A new image shares everything that has not changed with the previous one. Topics are divided into reference-counted shards, so
-//! a change copies its shard and its topic, not the whole cluster.
+//! a change copies its shard and a part of its topic, not the whole cluster.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -16,11 +16,19 @@ use crate::acl::Acls;
 use crate::configs::Configs;
 use crate::credentials::{DelegationToken, ScramCredential, ScramMechanism};
 use crate::features::FeatureRange;
+use crate::partition_index::PartitionIndex;
 use crate::quotas::ClientQuotas;
 use crate::refused::RefusedEntries;
+use crate::topic_partitions::TopicPartitions;
 
 /// Topics are spread over this many maps.
 pub(crate) const SHARDS: usize = 256;
+
+#[cfg(test)]
+thread_local! {
+    /// Counts what [`MetadataImage::topics`] has given, for tests of how much work something is.
+    pub(crate) static TOPICS_VISITED: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+}
 
 /// Position in the metadata log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -279,7 +287,7 @@ pub struct TopicImage {
     /// Its name.
     pub name: Arc<str>,
     /// By partition number.
-    pub partitions: Vec<Arc<PartitionImage>>,
+    pub partitions: TopicPartitions,
 }
 
 /// What a config belongs to. Ordered as Kafka's numbers are.
@@ -313,6 +321,8 @@ pub struct MetadataImage {
     names: Vec<NameShard>,
     /// Follows from `topics`; never 0.
     replica_counts: Arc<BTreeMap<BrokerId, usize>>,
+    /// Follows from `topics` too.
+    pub(crate) partition_index: PartitionIndex,
     pub(crate) configs: Configs,
     pub(crate) next_producer_id: i64,
     pub(crate) quotas: Arc<ClientQuotas>,
@@ -334,6 +344,7 @@ impl Default for MetadataImage {
             controllers: Arc::default(),
             topics: vec![Arc::default(); SHARDS],
             replica_counts: Arc::default(),
+            partition_index: PartitionIndex::default(),
             names: vec![Arc::default(); SHARDS],
             configs: Configs::default(),
             next_producer_id: 0,
@@ -347,7 +358,7 @@ impl Default for MetadataImage {
     }
 }
 
-fn topic_shard(id: TopicId) -> usize {
+pub(crate) fn topic_shard(id: TopicId) -> usize {
     // Ids are random: any bits do.
     usize::from(id.0.as_bytes()[15]) % SHARDS
 }
@@ -440,6 +451,17 @@ impl MetadataImage {
         self.broker(replica).is_some_and(|broker| broker.has_directory(partition.directory(replica)))
     }
 
+    /// The replicas of a partition that clients of a listener cannot read from: brokers that are gone, that have no such listener, or
+    /// whose disk has failed.
+    pub fn offline_replicas(&self, partition: &PartitionImage, listener: &str) -> Vec<i32> {
+        let serves = |broker: &BrokerRegistration| {
+            !broker.fenced
+                && broker.endpoints.iter().any(|endpoint| endpoint.name == listener)
+                && broker.has_directory(partition.directory(broker.id))
+        };
+        partition.replicas.iter().filter(|id| !self.broker(**id).is_some_and(serves)).map(|id| id.0).collect()
+    }
+
     /// Whether a replica cannot take records, because its disk is full.
     pub fn is_replica_full(&self, partition: &PartitionImage, replica: BrokerId) -> bool {
         self.broker(replica).is_some_and(|broker| broker.is_full(partition.directory(replica)))
@@ -465,7 +487,11 @@ impl MetadataImage {
 
     /// All topics, in no particular order.
     pub fn topics(&self) -> impl Iterator<Item = &TopicImage> {
-        self.topics.iter().flat_map(|shard| shard.values()).map(|topic| &**topic)
+        self.topics.iter().flat_map(|shard| shard.values()).map(|topic| {
+            #[cfg(test)]
+            TOPICS_VISITED.set(TOPICS_VISITED.get() + 1);
+            &**topic
+        })
     }
 
     /// How many topics there are.
@@ -521,8 +547,9 @@ impl MetadataImage {
     pub(crate) fn remove_topic(&mut self, id: TopicId) -> Option<Arc<TopicImage>> {
         let topic = Arc::make_mut(&mut self.topics[topic_shard(id)]).remove(&id)?;
         Arc::make_mut(&mut self.names[name_shard(&topic.name)]).remove(&topic.name);
-        for partition in &topic.partitions {
+        for (index, partition) in (0..).zip(&topic.partitions) {
             self.count_replicas(&partition.replicas, &[]);
+            self.partition_index.update((id, index), Some(partition), None);
         }
         Some(topic)
     }

@@ -4,6 +4,8 @@
 //! |---|---|
 //! | [`image`] | the immutable value that all readers share |
 //! | [`apply`] | turns records into the next image; the only code that changes one, for live entries, replays and standbys alike |
+//! | [`topic_partitions`] | the partitions of one topic in an image |
+//! | `partition_index` | finds the partitions of one broker, and those that need an election |
 //! | [`refused`] | what happens to committed entries that do not fit |
 //! | [`snapshot`] | turns an image into records and back |
 //! | `record` | wraps a change for the metadata log |
@@ -38,6 +40,7 @@ pub mod image;
 pub mod internal_topics;
 pub mod kafka;
 pub mod leases;
+mod partition_index;
 pub mod placement;
 pub mod properties;
 pub mod quotas;
@@ -47,6 +50,7 @@ mod returning;
 pub mod snapshot;
 pub mod tier;
 pub mod topic_name;
+pub mod topic_partitions;
 
 pub use apply_access::COMPLETED_COMMANDS_MAX;
 

@@ -338,6 +338,7 @@ fn play(steps: &[Step]) -> (MetadataImage, Log) {
         let (new, delta) = image.apply(LogIndex(index), &records).unwrap();
         check(image, &new, may_be_unclean);
         check_delta(image, &new, &delta);
+        crate::partition_index::check(&new);
         log.push((index, records));
         new
     };

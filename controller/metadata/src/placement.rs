@@ -51,10 +51,10 @@ pub fn place(
     count: usize,
     replication_factor: usize,
 ) -> Result<Vec<Vec<BrokerId>>, PlacementError> {
-    let alive = rows(image, |broker| broker.is_eligible() && broker.takes_replicas(), seed);
-    let rest = rows(image, |broker| !broker.is_eligible() && broker.takes_replicas(), seed);
-    let alive_count: usize = alive.iter().map(Vec::len).sum();
-    let all_count = alive_count + rest.iter().map(Vec::len).sum::<usize>();
+    let alive = Stripe::of(&rows(image, |broker| broker.is_eligible() && broker.takes_replicas(), seed));
+    let rest = Stripe::of(&rows(image, |broker| !broker.is_eligible() && broker.takes_replicas(), seed));
+    let alive_count = alive.brokers.len();
+    let all_count = alive_count + rest.brokers.len();
     if replication_factor > all_count {
         let cordoned = image.brokers().filter(|broker| !broker.takes_replicas()).map(|broker| broker.id);
         return Err(PlacementError::TooFewBrokers {
@@ -70,9 +70,9 @@ pub fn place(
     Ok((0..count)
         .map(|partition| {
             let turn = start + first + partition;
-            let mut replicas = one(&alive, turn, replication_factor);
+            let mut replicas = alive.choose(alive.order(turn), replication_factor);
             if replicas.len() < replication_factor {
-                replicas.extend(one(&rest, turn, replication_factor - replicas.len()));
+                replicas.extend(rest.choose(rest.order(turn), replication_factor - replicas.len()));
             }
             replicas
         })
@@ -101,40 +101,54 @@ fn rows(
     rows
 }
 
-/// The replicas of the partition whose turn it is: the first by the turn over all brokers, the others from the racks
-/// that follow, each rack's brokers in order.
-fn one(rows: &[Vec<BrokerId>], turn: usize, count: usize) -> Vec<BrokerId> {
-    // Racks side by side: broker 0 of each rack, then broker 1 of each, and so on.
-    let longest = rows.iter().map(Vec::len).max().unwrap_or(0);
-    let stripe: Vec<(usize, BrokerId)> = (0..longest)
-        .flat_map(|at| {
-            rows.iter().enumerate().filter_map(move |(rack, row)| row.get(at).map(|id| (rack, *id)))
+/// A broker, after the number of its rack.
+type Candidate = (usize, BrokerId);
+
+/// Racks side by side: broker 0 of each rack, then broker 1 of each, and so on.
+struct Stripe {
+    brokers: Vec<Candidate>,
+    /// How many racks have a broker 0, a broker 1, and so on.
+    widths: Vec<usize>,
+}
+
+impl Stripe {
+    fn of(rows: &[Vec<BrokerId>]) -> Self {
+        let (mut brokers, mut widths) = (Vec::new(), Vec::new());
+        for at in 0..rows.iter().map(Vec::len).max().unwrap_or(0) {
+            let before = brokers.len();
+            brokers.extend(rows.iter().enumerate().filter_map(|(rack, row)| Some((rack, *row.get(at)?))));
+            widths.push(brokers.len() - before);
+        }
+        Self { brokers, widths }
+    }
+
+    /// All brokers for the partition whose turn it is: the first by the turn over all brokers, then those that follow it.
+    fn order(&self, turn: usize) -> impl Iterator<Item = Candidate> + Clone {
+        let count = self.brokers.len();
+        (0..count).map(move |place| {
+            // After a whole walk the followers shift by one, so that one broker's partitions do not all share their followers.
+            let step = if place == 0 { 0 } else { 1 + (place - 1 + turn / count) % (count - 1) };
+            self.brokers[(turn + step) % count]
         })
-        .collect();
-    if stripe.is_empty() {
-        return Vec::new();
     }
-    // After a whole walk the followers shift by one, so that one broker's partitions do not all share their followers.
-    let (lap, at) = (turn / stripe.len(), turn % stripe.len());
-    let mut order: Vec<(usize, BrokerId)> = stripe[at..].iter().chain(&stripe[..at]).copied().collect();
-    if order.len() > 2 {
-        let shift = lap % (order.len() - 1);
-        order[1..].rotate_left(shift);
-    }
-    let mut chosen: Vec<(usize, BrokerId)> = Vec::with_capacity(count);
-    // A rack is used again only when every rack has as many replicas.
-    for round in 0.. {
-        for candidate in &order {
-            if chosen.len() == count.min(order.len()) {
-                return chosen.into_iter().map(|(_, id)| id).collect();
-            }
-            let in_rack = chosen.iter().filter(|(rack, _)| *rack == candidate.0).count();
-            if in_rack <= round && !chosen.contains(candidate) {
-                chosen.push(*candidate);
+
+    /// Takes the first brokers of an order, but uses a rack again only when every rack has as many replicas.
+    fn choose(&self, order: impl Iterator<Item = Candidate> + Clone, count: usize) -> Vec<BrokerId> {
+        let mut chosen: Vec<Candidate> = Vec::with_capacity(count);
+        for (round, width) in self.widths.iter().enumerate().take(count) {
+            // Each round takes one broker from each rack that has one left.
+            let (goal, mut candidates) = (count.min(chosen.len() + width), order.clone());
+            while chosen.len() < goal
+                && let Some(candidate) = candidates.next()
+            {
+                let in_rack = chosen.iter().filter(|(rack, _)| *rack == candidate.0).count();
+                if in_rack <= round && !chosen.contains(&candidate) {
+                    chosen.push(candidate);
+                }
             }
         }
+        chosen.into_iter().map(|(_, id)| id).collect()
     }
-    Vec::new()
 }
 
 #[cfg(test)]
@@ -160,6 +174,19 @@ mod tests {
         let placed = place(&image, 7, 0, 600, 3).unwrap();
         assert!(counts(&placed, |replicas| vec![replicas[0]]).values().all(|count| *count == 100));
         assert!(counts(&placed, <[BrokerId]>::to_vec).values().all(|count| (250..=350).contains(count)));
+    }
+
+    #[test]
+    fn a_partition_costs_the_same_however_many_brokers_there_are() {
+        for racks in 1..5 {
+            let row = |rack: i32| (0..250).map(|at| BrokerId(rack * 250 + at)).collect();
+            let stripe = Stripe::of(&(0..racks).map(row).collect::<Vec<_>>());
+            for turn in (0..5_000).step_by(7) {
+                let looks = std::cell::Cell::new(0);
+                let chosen = stripe.choose(stripe.order(turn).inspect(|_| looks.set(looks.get() + 1)), 3);
+                assert!(chosen.len() == 3 && looks.get() < 10, "{} looks in {racks} racks", looks.get());
+            }
+        }
     }
 
     #[test]

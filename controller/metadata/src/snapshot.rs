@@ -12,70 +12,7 @@ use crate::image::{BrokerEpoch, BrokerId, BrokerRegistration, LogIndex, Metadata
 impl MetadataImage {
     /// The records that make this image, and what a registration's record does not say of brokers.
     pub fn to_records(&self) -> (Vec<proto::MetadataRecord>, Vec<BrokerState>) {
-        let mut records = Vec::new();
-        let mut push = |record| records.push(proto::MetadataRecord { record: Some(record) });
-        if !self.cluster_id().is_empty() {
-            push(Record::Cluster(proto::ClusterRecord { cluster_id: self.cluster_id().to_owned() }));
-        }
-        for (name, level) in self.features() {
-            push(Record::Feature(proto::FeatureRecord { name: name.to_owned(), level: level.into() }));
-        }
-        for broker in self.brokers() {
-            push(Record::RegisterBroker(registration_record(broker)));
-        }
-        for controller in self.controllers() {
-            push(Record::RegisterController(controller.to_record()));
-        }
-        for topic in self.topics() {
-            let topic_id = bytes::Bytes::copy_from_slice(topic.id.0.as_bytes());
-            push(Record::Topic(proto::TopicRecord { topic_id, name: topic.name.to_string() }));
-            for (index, partition) in (0..).zip(&topic.partitions) {
-                push(Record::Partition(partition.to_record(topic.id, index)));
-            }
-        }
-        for (resource, values) in self.configs.iter() {
-            for (name, value) in values {
-                push(Record::Config(proto::ConfigRecord {
-                    resource_type: resource.kind,
-                    resource_name: resource.name.clone(),
-                    name: name.clone(),
-                    value: Some(value.clone()),
-                }));
-            }
-        }
-        if self.next_producer_id() > 0 {
-            let next_producer_id = self.next_producer_id();
-            push(Record::ProducerIds(proto::ProducerIdsRecord { next_producer_id, ..Default::default() }));
-        }
-        for record in self.client_quotas().to_records() {
-            push(Record::ClientQuota(record));
-        }
-        for (id, acl) in self.acls().iter() {
-            push(Record::Acl(acl.to_record(id)));
-        }
-        for (user, mechanism, credential) in self.scram_credentials() {
-            push(Record::ScramCredential(credential.to_record(user, mechanism)));
-        }
-        for token in self.delegation_tokens() {
-            push(Record::DelegationToken(token.to_record()));
-        }
-        for completed in self.completed.iter() {
-            push(Record::CompletedCommand(proto::CompletedCommandRecord {
-                command_id: completed.id.clone(),
-                reply: completed.reply.clone(),
-                index: completed.index.0,
-            }));
-        }
-        let brokers = self
-            .brokers()
-            .map(|broker| BrokerState {
-                broker_id: broker.id.0,
-                broker_epoch: broker.epoch.0,
-                fenced: broker.fenced,
-                in_controlled_shutdown: broker.in_controlled_shutdown,
-            })
-            .collect();
-        (records, brokers)
+        (records(self).collect(), broker_states(self))
     }
 
     /// The image of a snapshot.
@@ -107,6 +44,91 @@ impl MetadataImage {
         }
         Ok(image)
     }
+}
+
+/// The records that make an image. Those of topics are made one by one: all together need more memory than the image, and many
+/// brokers can ask for a snapshot at the same time.
+pub fn records(image: &MetadataImage) -> impl Iterator<Item = proto::MetadataRecord> {
+    let topics = image.topics().flat_map(|topic| {
+        let topic_id = bytes::Bytes::copy_from_slice(topic.id.0.as_bytes());
+        let head = Record::Topic(proto::TopicRecord { topic_id, name: topic.name.to_string() });
+        let partitions = (0..).zip(&topic.partitions);
+        std::iter::once(head).chain(
+            partitions.map(|(index, partition)| Record::Partition(partition.to_record(topic.id, index))),
+        )
+    });
+    let configs = image.configs.iter().flat_map(|(resource, values)| {
+        values.iter().map(|(name, value)| {
+            Record::Config(proto::ConfigRecord {
+                resource_type: resource.kind,
+                resource_name: resource.name.clone(),
+                name: name.clone(),
+                value: Some(value.clone()),
+            })
+        })
+    });
+    let all = first_records(image).into_iter().chain(topics).chain(configs).chain(last_records(image));
+    all.map(crate::record::record)
+}
+
+fn first_records(image: &MetadataImage) -> Vec<Record> {
+    let mut records = Vec::new();
+    let mut push = |record| records.push(record);
+    if !image.cluster_id().is_empty() {
+        push(Record::Cluster(proto::ClusterRecord { cluster_id: image.cluster_id().to_owned() }));
+    }
+    for (name, level) in image.features() {
+        push(Record::Feature(proto::FeatureRecord { name: name.to_owned(), level: level.into() }));
+    }
+    for broker in image.brokers() {
+        push(Record::RegisterBroker(registration_record(broker)));
+    }
+    for controller in image.controllers() {
+        push(Record::RegisterController(controller.to_record()));
+    }
+    records
+}
+
+fn last_records(image: &MetadataImage) -> Vec<Record> {
+    let mut records = Vec::new();
+    let mut push = |record| records.push(record);
+    if image.next_producer_id() > 0 {
+        let next_producer_id = image.next_producer_id();
+        push(Record::ProducerIds(proto::ProducerIdsRecord { next_producer_id, ..Default::default() }));
+    }
+    for record in image.client_quotas().to_records() {
+        push(Record::ClientQuota(record));
+    }
+    for (id, acl) in image.acls().iter() {
+        push(Record::Acl(acl.to_record(id)));
+    }
+    for (user, mechanism, credential) in image.scram_credentials() {
+        push(Record::ScramCredential(credential.to_record(user, mechanism)));
+    }
+    for token in image.delegation_tokens() {
+        push(Record::DelegationToken(token.to_record()));
+    }
+    for completed in image.completed.iter() {
+        push(Record::CompletedCommand(proto::CompletedCommandRecord {
+            command_id: completed.id.clone(),
+            reply: completed.reply.clone(),
+            index: completed.index.0,
+        }));
+    }
+    records
+}
+
+/// What a registration's record does not say of brokers.
+pub fn broker_states(image: &MetadataImage) -> Vec<BrokerState> {
+    image
+        .brokers()
+        .map(|broker| BrokerState {
+            broker_id: broker.id.0,
+            broker_epoch: broker.epoch.0,
+            fenced: broker.fenced,
+            in_controlled_shutdown: broker.in_controlled_shutdown,
+        })
+        .collect()
 }
 
 fn registration_record(broker: &BrokerRegistration) -> proto::RegisterBrokerRecord {

@@ -431,7 +431,7 @@ impl LeaderTask {
         let told = chore::of_directories(broker, beat).chain(chore::of_features(broker, beat));
         // What nobody else could lead does not hold a broker up: it would have to wait for ever.
         let leads_any = beat.want_shut_down
-            && image.topics().flat_map(|topic| &topic.partitions).any(|partition| {
+            && image.partitions_of(id).any(|(_, _, partition)| {
                 let another = |other: &BrokerId| *other != id && may_lead(&image, *other);
                 partition.leader == Some(id) && partition.isr.iter().any(another)
             });

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::{Bytes, BytesMut};
 use ottla_metadata::image::{LogIndex, MetadataImage};
+use ottla_metadata::snapshot;
 use ottla_proto::controller::SnapshotChunk;
 use parking_lot::Mutex;
 use prost::Message;
@@ -40,9 +41,8 @@ fn broken(path: &Path, what: &str) -> io::Error {
 /// An image in chunks.
 pub(crate) fn chunks(image: &MetadataImage, term: u64) -> impl Iterator<Item = SnapshotChunk> {
     let index = image.index().0;
-    let (records, brokers) = image.to_records();
-    let mut records = records.into_iter();
-    let mut brokers = Some(brokers);
+    let mut records = snapshot::records(image).peekable();
+    let mut brokers = Some(snapshot::broker_states(image));
     let mut refused = image.refused().to_proto();
     std::iter::from_fn(move || {
         // The chunk that holds the last records takes the brokers with it; without records there is one chunk all the same.
@@ -56,7 +56,7 @@ pub(crate) fn chunks(image: &MetadataImage, term: u64) -> impl Iterator<Item = S
             bytes += record.encoded_len();
             part.push(record);
         }
-        let last = records.len() == 0;
+        let last = records.peek().is_none();
         // The epochs come last: every registration that they belong to is then there.
         let broker_epochs = if last { brokers.take().unwrap_or_default() } else { Vec::new() };
         let refused = if last { refused.take() } else { None };

@@ -239,37 +239,35 @@ enum Leaving {
 fn move_away(situation: Situation<'_>, id: BrokerId, leaving: Leaving, new: &mut Vec<MetadataRecord>) {
     let gone = [id];
     let is_gone = leaving != Leaving::Stopping;
-    for topic in situation.image.topics() {
-        for (index, partition) in (0..).zip(&topic.partitions) {
-            let is_told_of = match leaving {
-                Leaving::Returned { was_clean, shows_logs } => {
-                    partition.eligible_leader_replicas.contains(&id) && (!was_clean || shows_logs)
-                        || partition.log_reports.iter().any(|report| report.broker == id)
-                }
-                Leaving::Fenced | Leaving::Stopping => partition.returning.contains(&id),
-            };
-            if partition.leader != Some(id) && !partition.isr.contains(&id) && !is_told_of {
-                continue;
+    for (topic, index, partition) in situation.image.partitions_of(id) {
+        let is_told_of = match leaving {
+            Leaving::Returned { was_clean, shows_logs } => {
+                partition.eligible_leader_replicas.contains(&id) && (!was_clean || shows_logs)
+                    || partition.log_reports.iter().any(|report| report.broker == id)
             }
-            let min_isr = config::min_insync_replicas(situation.image, situation.properties, &topic.name);
-            let unclean =
-                config::unclean_leader_election_enable(situation.image, situation.properties, &topic.name);
-            let election = if unclean && is_gone { Election::Unclean } else { Election::Clean };
-            let mut change =
-                PartitionChange::new(situation.image, partition, min_isr).election(election).without(&gone);
-            if let Leaving::Returned { was_clean, shows_logs } = leaving {
-                if !was_clean {
-                    change = change.after_unclean_shutdown(id);
-                }
-                if shows_logs {
-                    change = change.returned(id);
-                }
-            }
-            let Some(changed) = change.finish() else { continue };
-            if !is_gone && changed.leader.is_none() {
-                continue;
-            }
-            new.push(record(Record::Partition(changed.to_record(topic.id, index))));
+            Leaving::Fenced | Leaving::Stopping => partition.returning.contains(&id),
+        };
+        if partition.leader != Some(id) && !partition.isr.contains(&id) && !is_told_of {
+            continue;
         }
+        let min_isr = config::min_insync_replicas(situation.image, situation.properties, &topic.name);
+        let unclean =
+            config::unclean_leader_election_enable(situation.image, situation.properties, &topic.name);
+        let election = if unclean && is_gone { Election::Unclean } else { Election::Clean };
+        let mut change =
+            PartitionChange::new(situation.image, partition, min_isr).election(election).without(&gone);
+        if let Leaving::Returned { was_clean, shows_logs } = leaving {
+            if !was_clean {
+                change = change.after_unclean_shutdown(id);
+            }
+            if shows_logs {
+                change = change.returned(id);
+            }
+        }
+        let Some(changed) = change.finish() else { continue };
+        if !is_gone && changed.leader.is_none() {
+            continue;
+        }
+        new.push(record(Record::Partition(changed.to_record(topic.id, index))));
     }
 }

@@ -131,15 +131,13 @@ fn leave_isrs(
     leaves: impl Fn(&PartitionImage) -> bool,
 ) -> Vec<MetadataRecord> {
     let mut new = Vec::new();
-    for topic in situation.image.topics() {
-        for (index, partition) in (0..).zip(&topic.partitions) {
-            if !(partition.leader == Some(id) || partition.isr.contains(&id)) || !leaves(partition) {
-                continue;
-            }
-            let min_isr = config::min_insync_replicas(situation.image, situation.properties, &topic.name);
-            if let Some(changed) = without(situation, &topic.name, partition, &[id], min_isr) {
-                new.push(record(Record::Partition(changed.to_record(topic.id, index))));
-            }
+    for (topic, index, partition) in situation.image.partitions_of(id) {
+        if !(partition.leader == Some(id) || partition.isr.contains(&id)) || !leaves(partition) {
+            continue;
+        }
+        let min_isr = config::min_insync_replicas(situation.image, situation.properties, &topic.name);
+        if let Some(changed) = without(situation, &topic.name, partition, &[id], min_isr) {
+            new.push(record(Record::Partition(changed.to_record(topic.id, index))));
         }
     }
     new

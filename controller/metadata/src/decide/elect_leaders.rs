@@ -10,6 +10,7 @@ use super::{Decision, Situation, record};
 use crate::config;
 use crate::election::{Election, PartitionChange, may_lead};
 use crate::image::{MetadataImage, PartitionImage, TopicImage};
+use crate::partition_index::Need;
 
 /// Partitions that one background decision changes at most, so that a log entry stays small; the rest follows.
 pub const BACKGROUND_PARTITIONS_MAX: usize = 1_000;
@@ -94,8 +95,9 @@ fn elect(
 
 /// Partitions without a leader that could have one: after a broker was unfenced.
 pub fn elect_leaderless(situation: Situation<'_>) -> Vec<MetadataRecord> {
-    changes(situation, |topic, partition| {
-        if partition.leader.is_some() {
+    changes(situation, Need::Leader, |topic, partition| {
+        // While many brokers are down, most of these partitions have nobody to elect.
+        if !partition.replicas.iter().any(|id| may_lead(situation.image, *id)) {
             return None;
         }
         let unclean =
@@ -106,30 +108,25 @@ pub fn elect_leaderless(situation: Situation<'_>) -> Vec<MetadataRecord> {
 
 /// Partitions led by another than their preferred leader, which is alive and in the ISR: leadership goes back.
 pub fn rebalance_preferred(situation: Situation<'_>) -> Vec<MetadataRecord> {
-    changes(situation, |_, partition| {
-        let preferred = partition.replicas.first()?;
-        let is_due = partition.leader.is_some()
-            && partition.leader != Some(*preferred)
-            && partition.isr.contains(preferred);
-        (is_due && may_lead(situation.image, *preferred)).then_some(Election::Preferred)
+    changes(situation, Need::PreferredLeader, |_, partition| {
+        may_lead(situation.image, *partition.replicas.first()?).then_some(Election::Preferred)
     })
 }
 
 fn changes(
     situation: Situation<'_>,
+    need: Need,
     wanted: impl Fn(&TopicImage, &PartitionImage) -> Option<Election>,
 ) -> Vec<MetadataRecord> {
     let image: &MetadataImage = situation.image;
     let mut records = Vec::new();
-    for topic in image.topics() {
-        for (index, partition) in (0..).zip(&topic.partitions) {
-            let Some(election) = wanted(topic, partition) else { continue };
-            let min_isr = config::min_insync_replicas(image, situation.properties, &topic.name);
-            if let Some(new) = PartitionChange::new(image, partition, min_isr).election(election).finish() {
-                records.push(record(Record::Partition(new.to_record(topic.id, index))));
-                if records.len() == BACKGROUND_PARTITIONS_MAX {
-                    return records;
-                }
+    for (topic, index, partition) in image.partitions_that_need(need) {
+        let Some(election) = wanted(topic, partition) else { continue };
+        let min_isr = config::min_insync_replicas(image, situation.properties, &topic.name);
+        if let Some(new) = PartitionChange::new(image, partition, min_isr).election(election).finish() {
+            records.push(record(Record::Partition(new.to_record(topic.id, index))));
+            if records.len() == BACKGROUND_PARTITIONS_MAX {
+                return records;
             }
         }
     }

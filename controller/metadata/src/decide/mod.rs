@@ -35,6 +35,8 @@ mod tests_reassign;
 #[cfg(test)]
 mod tests_returning;
 #[cfg(test)]
+mod tests_scale;
+#[cfg(test)]
 mod tests_tier;
 
 use std::collections::{BTreeMap, BTreeSet};
