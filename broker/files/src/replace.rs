@@ -63,6 +63,8 @@ pub enum Change<'a> {
     Remove(&'a Path),
     /// A directory's names become durable.
     SyncDirectory(&'a Path),
+    /// All bytes and names in the file system of a directory become durable.
+    SyncFileSystem(&'a Path),
 }
 
 /// Sees a change before it is made, and may refuse it.

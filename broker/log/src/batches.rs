@@ -136,6 +136,9 @@ impl<'a> Batches<'a> {
         for (header, at) in &self.headers {
             active.note(header, position + *at as u64, config.index_interval_bytes)?;
         }
+        if !segments.is_tiny() {
+            epochs.write_if_put_off()?;
+        }
         for (header, at) in &self.headers {
             epochs.assign(LeaderEpoch(header.partition_leader_epoch), Offset(header.base_offset))?;
             if !header.is_control() {

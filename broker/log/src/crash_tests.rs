@@ -9,6 +9,7 @@
 mod disk;
 mod indexes;
 mod script;
+mod tiny_logs;
 
 use std::io::Write;
 

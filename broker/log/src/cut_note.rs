@@ -13,7 +13,7 @@ use ottla_ids::Offset;
 use crate::error::LogError;
 use crate::fs;
 
-const NAME: &str = "recovery-point-cut";
+pub(crate) const NAME: &str = "recovery-point-cut";
 
 /// What the note says: all before this offset is on disk. If the note is damaged, nothing counts as on disk.
 pub(crate) fn read(directory: &Path) -> Result<Option<Offset>, LogError> {

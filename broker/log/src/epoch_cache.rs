@@ -10,7 +10,7 @@ use crate::checkpoint::{read_lines, write_lines};
 use crate::error::LogError;
 use crate::flush::Changes;
 
-const FILE: &str = "leader-epoch-checkpoint";
+pub(crate) const FILE: &str = "leader-epoch-checkpoint";
 /// The file has something else than the first of the entries.
 const OTHER: usize = usize::MAX;
 
@@ -22,6 +22,8 @@ pub struct EpochCache {
     entries: Vec<(LeaderEpoch, Offset)>,
     /// How many of them are in the file. Those behind are epochs without a record: opening the log drops such in any case.
     in_file: usize,
+    /// The log is tiny and has no file yet. It needs none for epoch 0 alone: opening the log finds that in the batches.
+    is_put_off: bool,
     /// Of the file.
     pub(crate) changes: Changes,
 }
@@ -43,12 +45,25 @@ impl EpochCache {
         let was_there = entries.is_some();
         let entries = entries.unwrap_or_default();
         let (directory, changes) = (Arc::clone(directory), Changes::default());
-        (Self { directory, in_file: entries.len(), entries, changes }, was_there)
+        (Self { directory, in_file: entries.len(), entries, is_put_off: false, changes }, was_there)
+    }
+
+    /// For a tiny log that has no such file.
+    pub(crate) fn put_off(directory: &Arc<Path>) -> Self {
+        let (directory, changes) = (Arc::clone(directory), Changes::default());
+        Self { directory, entries: Vec::new(), in_file: 0, is_put_off: true, changes }
+    }
+
+    /// To be called when the log is no longer tiny.
+    pub(crate) fn write_if_put_off(&mut self) -> Result<(), LogError> {
+        if std::mem::take(&mut self.is_put_off) && !self.entries.is_empty() { self.write() } else { Ok(()) }
     }
 
     /// Notes that there is a record of an epoch from an offset on; an epoch that is known already begins where it did.
     pub(crate) fn assign(&mut self, epoch: LeaderEpoch, start: Offset) -> Result<(), LogError> {
-        if self.begin(epoch, start) || self.in_file != self.entries.len() { self.write() } else { Ok(()) }
+        let is_news = self.begin(epoch, start) || self.in_file != self.entries.len();
+        let can_wait = self.is_put_off && self.entries == [(LeaderEpoch(0), Offset::ZERO)];
+        if is_news && !can_wait { self.write() } else { Ok(()) }
     }
 
     /// Notes that an epoch begins at an offset, which is the log's end. The file hears of it with the first record: a broker that
@@ -93,7 +108,8 @@ impl EpochCache {
     pub(crate) fn truncate_from_end(&mut self, offset: Offset) -> Result<(), LogError> {
         let before = self.entries.len();
         self.entries.retain(|(_, start)| *start < offset);
-        if self.entries.len() == before || self.entries.len() == self.in_file { Ok(()) } else { self.write() }
+        let is_in_step = self.entries.len() == before || self.entries.len() == self.in_file;
+        if is_in_step || self.is_put_off { Ok(()) } else { self.write() }
     }
 
     /// Forgets what ended before an offset; the epoch that contains it begins there now.
@@ -179,7 +195,7 @@ impl EpochCache {
 
     fn write_as(&mut self, durability: Durability) -> Result<(), LogError> {
         self.changes.add();
-        self.in_file = OTHER;
+        (self.in_file, self.is_put_off) = (OTHER, false);
         let lines: Vec<String> =
             self.entries.iter().map(|(epoch, start)| format!("{epoch} {start}")).collect();
         write_lines(&self.path(), &lines, durability)?;

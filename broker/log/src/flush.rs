@@ -213,6 +213,11 @@ impl FlushState {
         self.is_new
     }
 
+    /// The directory's name and the topic id are on disk.
+    pub(crate) fn note_name_synced(&mut self) {
+        self.is_new = false;
+    }
+
     pub(crate) fn unflushed_records(&self) -> i64 {
         self.unflushed_records
     }

@@ -114,6 +114,16 @@ pub(crate) fn sync_names(directory: &File, path: &Path) -> Result<(), LogError> 
     waits::sync_names(directory).map_err(LogError::io("cannot sync", path))
 }
 
+/// Makes all bytes and names durable in the file system of a directory that is open. See [`crate::FileSystem`] for when to trust it.
+pub(crate) fn sync_file_system(directory: &File, path: &Path) -> Result<(), LogError> {
+    watched!(Change::SyncFileSystem(path));
+    #[cfg(target_os = "linux")]
+    let synced = rustix::fs::syncfs(directory).map_err(std::io::Error::from);
+    #[cfg(not(target_os = "linux"))]
+    let synced = directory.metadata().and(Err(std::io::ErrorKind::Unsupported.into()));
+    synced.map_err(LogError::io("cannot sync the file system of", path))
+}
+
 /// Replaces a file whole: afterwards it has the old content or the new, whatever happens in between.
 pub(crate) fn replace(path: &Path, content: &[u8], durability: Durability) -> Result<(), LogError> {
     #[cfg(test)]

@@ -137,6 +137,16 @@ impl<E: Entry> Index<E> {
         Ok(())
     }
 
+    /// As [`Self::activate`], for an index that is known to have no file.
+    pub(crate) fn activate_empty(&mut self) {
+        self.entries.get_or_insert_with(|| Box::new(Entries { all: Vec::new(), written: 0 }));
+    }
+
+    /// Creates the file, unless it is there.
+    pub(crate) fn create_file(&self) -> Result<(), LogError> {
+        fs::open(&self.file).map(drop)
+    }
+
     /// Writes what waits, and lets go of the memory.
     pub(crate) fn deactivate(&mut self) -> Result<(), LogError> {
         self.write_pending()?;

@@ -11,6 +11,7 @@
 //! | `roll` | decides when a new segment begins |
 //! | `truncate` | cuts a log; `cut_note` tells recovery about it |
 //! | `flush` | knows what is on disk, and flushes a log while others append to it |
+//! | `file_system` | flushes thousands of logs with one system call |
 //! | `recovery` | opens a log after a clean stop or a crash |
 //! | `segment_list` | notices when a data file or a transaction index has disappeared or lost its end |
 //! | `retention` | moves the log start, and deletes old segments |
@@ -42,6 +43,7 @@ mod cut_note;
 pub mod directory;
 pub mod epoch_cache;
 mod error;
+mod file_system;
 mod flush;
 mod fs;
 mod headers;
@@ -74,8 +76,9 @@ pub use compaction::{
 };
 pub use config::LogConfig;
 pub use error::LogError;
+pub use file_system::FileSystem;
 pub use flush::FlushTicket;
-pub use log::{AppendInfo, Log};
+pub use log::{AppendInfo, Closing, Log};
 pub use read::ReadSlice;
 pub use recovery::{LoadProgress, LoadReport, OpenOptions};
 pub use remembered::{Remembered, SharedLimit};

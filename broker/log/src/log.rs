@@ -1,6 +1,7 @@
 //! The log of a partition. [`Log`] holds the parts that make it up, and calls them in the right order.
 
 mod append;
+mod close;
 mod flush;
 mod remove;
 
@@ -14,6 +15,7 @@ use ottla_ids::{LeaderEpoch, Offset};
 use uuid::Uuid;
 
 pub use self::append::AppendInfo;
+pub use self::close::Closing;
 use crate::compaction::{Cleanable, Compaction, CompactionState};
 use crate::config::LogConfig;
 use crate::cut_note::CutNote;
@@ -78,10 +80,8 @@ impl Log {
     fn begin_in(path: &Path, topic_id: Uuid, config: Arc<LogConfig>) -> Result<Self, LogError> {
         directory::write_topic_id(path, topic_id)?;
         let path = Arc::from(path);
-        let mut segment = Segment::create_unsynced(&path, Offset::ZERO)?;
-        // With many partitions, most of them are not written at the same time.
-        segment.rest()?;
-        let (epochs, _) = EpochCache::open(&path);
+        let segment = Segment::create_first(&path)?;
+        let epochs = EpochCache::put_off(&path);
         let segments = Segments::new(path, vec![segment], Offset::ZERO, Offset::ZERO);
         Ok(Self::assemble(
             config,
@@ -356,11 +356,9 @@ impl Log {
     /// Flushes and closes everything, so that the next start does not have to read any segment. If nobody has written
     /// to the log since it was opened after a clean stop, this changes nothing.
     pub fn close(mut self) -> Result<(), LogError> {
-        if self.snapshots.offsets().last() != Some(&self.end_offset()) {
-            self.snapshots.take(&self.producers, &self.segments, &mut self.flushes, &self.config)?;
-        }
+        self.closing().write()?;
         self.flush()?;
-        self.segments.close()
+        self.segments.active_mut()?.sync_indexes()
     }
 
     /// Renames the directory to `topic-partition.<uuid>-delete`, so that nothing finds it; returns the name, to

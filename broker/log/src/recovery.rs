@@ -22,7 +22,7 @@ use crate::segment::{SWAP, Segment, file_name};
 use crate::segments::{Segments, index_of};
 use crate::snapshots::Snapshots;
 use crate::truncate::Truncation;
-use crate::{cut_note, fs, segment_list};
+use crate::{cut_note, epoch_cache, fs, segment_list};
 
 /// Progress is counted in steps of so many bytes.
 const PROGRESS_BYTES: u64 = 16 << 20;
@@ -110,7 +110,7 @@ pub(crate) fn load(
 ) -> Result<(Loaded, LoadReport), LogError> {
     let files = finish_all_swaps(directory)?;
     let mut report = LoadReport::default();
-    let list = segment_list::read(directory)?;
+    let list = if files.has(segment_list::NAME) { segment_list::read(directory)? } else { Vec::new() };
     let cut_note = if options.clean_shutdown { None } else { cut_note::read(directory)? };
     let recovery_point = cut_note.map_or(options.recovery_point, |note| note.min(options.recovery_point));
     let mut bases = files.bases.clone();
@@ -134,7 +134,7 @@ pub(crate) fn load(
         // Otherwise nobody knows what was on disk, perhaps because somebody removed the checkpoint to use what is left of the log.
     }
     tidy(&files)?;
-    // Somebody who deletes a segment's offset index has probably deleted its other indexes too.
+    // Somebody who deletes a segment's offset index has probably deleted its other indexes too. A tiny log relies on this as well.
     let lost_aborts = segment_list::first_with_lost_aborts(directory, &list, &bases)
         .into_iter()
         .chain(files.first_without_index())
@@ -143,16 +143,25 @@ pub(crate) fn load(
     for base in bases {
         segments.push(Segment::open(directory, base)?);
     }
+    if let [only] = &mut segments[..]
+        && files.lacks_first_indexes()
+    {
+        only.note_no_indexes();
+    }
     if segments.is_empty() {
         segments.push(Segment::create(directory, options.log_start_offset.max(Offset::ZERO))?);
     }
-    let (epochs, has_epochs) = EpochCache::open(directory);
+    let is_put_off = segments.iter().all(Segment::is_tiny) && !files.has(epoch_cache::FILE);
+    let (epochs, has_epochs) =
+        if is_put_off { (EpochCache::put_off(directory), false) } else { EpochCache::open(directory) };
     let first = segments.first().map_or(Offset::ZERO, Segment::base_offset);
     let start = options.log_start_offset.max(first);
     let mut epochs_found = Vec::new();
     let mut snapshots_until = lost_aborts.unwrap_or(Offset::MAX);
     if options.clean_shutdown {
-        cut_note::remove(directory)?;
+        if files.has(cut_note::NAME) {
+            cut_note::remove(directory)?;
+        }
     } else {
         // The transaction indexes from this segment on are built again, because later snapshots do not contain their aborted
         // transactions.
@@ -172,15 +181,17 @@ pub(crate) fn load(
     let cut_note = CutNote::new(cut_note, options.recovery_point);
     let flushes = FlushState::new(recovery_point.clamp(start.min(end), end), cut_note, is_new);
     let mut log = Loaded::new(Segments::new(Arc::clone(directory), segments, start, end), epochs, flushes);
+    let mut snapshots = files.snapshots;
     if start > end {
         log.start_at(start)?;
+        snapshots.clear();
     }
     repair_epochs(&mut log.epochs, has_epochs, &log.segments)?;
     // The file may be older than the crash: what was checked knows better.
     for (epoch, start) in epochs_found.into_iter().filter(|(_, start)| *start < log.segments.end_offset()) {
         log.epochs.assign(epoch, start)?;
     }
-    log.snapshots.rebuild_producers(&mut log.producers, &mut log.segments, snapshots_until)?;
+    log.snapshots.rebuild_from(snapshots, &mut log.producers, &mut log.segments, snapshots_until)?;
     sync_rebuilt_indexes(&mut log.segments, log.flushes.recovery_point())?;
     log.segments.list().correct(&list)?;
     Ok((log, report))
@@ -290,7 +301,7 @@ fn sync_rebuilt_indexes(segments: &mut Segments, recovery_point: Offset) -> Resu
 pub(crate) fn restore_indexes(segments: &mut [Segment]) -> Result<(), LogError> {
     let inactive = segments.len().saturating_sub(1);
     for (at, segment) in segments.iter_mut().enumerate() {
-        let is_there = segment.offsets.path().exists() && segment.times.path().exists();
+        let is_there = segment.is_tiny() || segment.offsets.path().exists() && segment.times.path().exists();
         let has_times = at == inactive || segment.size() == 0 || segment.max_timestamp_offset.is_known();
         if is_there && has_times {
             continue;
@@ -412,11 +423,27 @@ struct Files {
     swaps: Vec<Offset>,
     has_index_swaps: bool,
     indexes: Vec<(Offset, PathBuf)>,
+    /// Rising.
+    snapshots: Vec<Offset>,
+    /// Those of [`FIXED_NAMES`] that are there. With many partitions, looking for each of them again would add seconds to a start.
+    fixed_names: Vec<&'static str>,
     /// To be removed; indexes to be swapped are among them, once no data file is.
     leftovers: Vec<PathBuf>,
 }
 
+const FIXED_NAMES: [&str; 3] = [segment_list::NAME, cut_note::NAME, epoch_cache::FILE];
+
 impl Files {
+    fn has(&self, fixed_name: &str) -> bool {
+        self.fixed_names.contains(&fixed_name)
+    }
+
+    /// Whether there is only the segment that a log begins with, and it has neither an offset index nor a time index.
+    fn lacks_first_indexes(&self) -> bool {
+        let is_of_aborts = |path: &PathBuf| path.extension().is_some_and(|it| it == "txnindex");
+        self.bases == [Offset::ZERO] && self.indexes.iter().all(|(_, path)| is_of_aborts(path))
+    }
+
     fn first_without_index(&self) -> Option<Offset> {
         let offset_indexes =
             self.indexes.iter().filter(|(_, path)| path.extension().is_some_and(|it| it == "index"));
@@ -431,10 +458,11 @@ fn list(directory: &Path) -> Result<Files, LogError> {
         let entry = entry.map_err(LogError::io("cannot list", directory))?;
         let name = entry.file_name();
         let Some(name) = name.to_str() else { continue };
-        let Some((stem, extension)) = name.split_once('.') else { continue };
-        if name == segment_list::NAME {
+        if let Some(fixed_name) = FIXED_NAMES.into_iter().find(|fixed_name| *fixed_name == name) {
+            files.fixed_names.push(fixed_name);
             continue;
         }
+        let Some((stem, extension)) = name.split_once('.') else { continue };
         if extension.ends_with("deleted") || extension.ends_with("cleaned") || extension.ends_with("tmp") {
             files.leftovers.push(entry.path());
             continue;
@@ -443,6 +471,7 @@ fn list(directory: &Path) -> Result<Files, LogError> {
         match extension {
             "log" => files.bases.push(base),
             "index" | "timeindex" | "txnindex" => files.indexes.push((base, entry.path())),
+            "snapshot" => files.snapshots.push(base),
             "log.swap" => files.swaps.push(base),
             _ if extension.ends_with(SWAP) => {
                 files.has_index_swaps = true;
@@ -453,6 +482,7 @@ fn list(directory: &Path) -> Result<Files, LogError> {
     }
     files.bases.sort_unstable();
     files.swaps.sort_unstable();
+    files.snapshots.sort_unstable();
     Ok(files)
 }
 

@@ -23,6 +23,8 @@ use crate::transaction_index::TransactionIndex;
 const INDEX_INTERVAL_BYTES: usize = 4096;
 /// An offset index of this size gets no more entries than with that interval, whatever the topic says. It is in memory while it grows.
 const DENSE_INDEX_BYTES_MAX: usize = 4096;
+/// A log of this size takes one page. Reading it costs less than opening the files that would describe it.
+const TINY_BYTES_MAX: u64 = 4096;
 
 /// A new segment that compaction is writing. Opening the log deletes it.
 pub(crate) const CLEANED: &str = ".cleaned";
@@ -41,6 +43,8 @@ pub struct Segment {
     is_active: bool,
     /// The indexes have changed since the last flush.
     has_dirty_indexes: bool,
+    /// Its offset and time indexes have neither files nor entries. Only the first segment of a log begins like that.
+    is_bare: bool,
     size: u64,
     pub(crate) offsets: Index<Position>,
     pub(crate) times: Index<Time>,
@@ -77,6 +81,7 @@ impl Segment {
             file: Mutex::new(None),
             is_active: false,
             has_dirty_indexes: false,
+            is_bare: false,
             size: 0,
             offsets: Index::inactive(named(Kind::Offsets)),
             times: Index::inactive(named(Kind::Times)),
@@ -100,6 +105,33 @@ impl Segment {
         let mut segment = Self::create_files(directory, base_offset, false)?;
         segment.is_active = true;
         Ok(segment)
+    }
+
+    /// Creates the first segment in a new directory: only the data file, and without a sync. It rests until somebody writes.
+    pub(crate) fn create_first(directory: &Arc<Path>) -> Result<Self, LogError> {
+        let segment = Self { is_active: true, is_bare: true, ..Self::new(directory, Offset::ZERO, false) };
+        fs::open(&segment.data)?;
+        Ok(segment)
+    }
+
+    /// To be called after [`Self::open`] if this is the only segment, begins at 0, and has no index files.
+    pub(crate) fn note_no_indexes(&mut self) {
+        self.is_bare = self.size <= TINY_BYTES_MAX;
+    }
+
+    /// See `Segments::is_tiny`.
+    pub(crate) fn is_tiny(&self) -> bool {
+        self.is_bare && self.size <= TINY_BYTES_MAX
+    }
+
+    /// Creates the index files that a first segment may still lack. Without them, a start ignores all later snapshots.
+    pub(crate) fn create_indexes(&mut self) -> Result<(), LogError> {
+        if self.base_offset == Offset::ZERO {
+            (self.is_bare, self.has_dirty_indexes) = (false, true);
+            self.offsets.create_file()?;
+            self.times.create_file()?;
+        }
+        Ok(())
     }
 
     /// Creates a segment for compaction, with names that nobody opens.
@@ -160,6 +192,10 @@ impl Segment {
 
     /// Makes it the active segment.
     pub(crate) fn activate(&mut self) -> Result<(), LogError> {
+        if self.is_bare {
+            self.offsets.activate_empty();
+            self.times.activate_empty();
+        }
         self.offsets.activate()?;
         self.times.activate()?;
         self.is_active = true;
@@ -182,6 +218,7 @@ impl Segment {
 
     /// Ends writing: adds the last entry to the time index and allows the file to close.
     pub(crate) fn deactivate(&mut self) -> Result<(), LogError> {
+        self.is_bare = false;
         // An index that rests takes no entries.
         self.times.activate()?;
         self.push_time()?;
@@ -287,7 +324,7 @@ impl Segment {
         if self.bytes_since_index
             > if is_large { interval_bytes.max(INDEX_INTERVAL_BYTES) } else { interval_bytes }
         {
-            self.bytes_since_index = 0;
+            (self.bytes_since_index, self.is_bare) = (0, false);
             let relative = Offset(header.last_offset()) - self.base_offset;
             if let (Ok(relative_offset), Ok(position)) = (u32::try_from(relative), u32::try_from(position)) {
                 self.offsets.push(Position { relative_offset, position })?;
@@ -442,8 +479,10 @@ impl Segment {
     /// Like [`Self::reset_indexes`], but keeps the transaction index, because the batches alone cannot restore it.
     pub(crate) fn reset_offset_and_time_indexes(&mut self) -> Result<(), LogError> {
         self.has_dirty_indexes = true;
-        self.offsets.reset()?;
-        self.times.reset()?;
+        if !self.is_bare {
+            self.offsets.reset()?;
+            self.times.reset()?;
+        }
         self.max_timestamp = -1;
         self.max_timestamp_offset = Offset::UNKNOWN;
         self.first_timestamp = None;
@@ -502,11 +541,25 @@ impl Segment {
         self.transactions.move_to(directory);
     }
 
-    /// Flushes the indexes, because the next start trusts them. Call it before a clean stop, after the data was
-    /// flushed.
-    pub(crate) fn sync_indexes(&mut self) -> Result<(), LogError> {
-        if self.has_dirty_indexes {
+    /// Brings the index files up to date for a clean stop, without a sync.
+    pub(crate) fn write_indexes(&mut self) -> Result<(), LogError> {
+        if self.has_dirty_indexes || self.is_bare {
+            self.create_indexes()?;
             self.push_time()?;
+            self.offsets.write_pending()?;
+            self.times.write_pending()?;
+        }
+        Ok(())
+    }
+
+    /// Whether [`Self::sync_indexes`] has something to do.
+    pub(crate) fn has_unsynced_indexes(&self) -> bool {
+        self.has_dirty_indexes && !self.is_bare
+    }
+
+    /// Flushes the indexes, because the next start trusts them. Call it before a clean stop, after [`Self::write_indexes`].
+    pub(crate) fn sync_indexes(&mut self) -> Result<(), LogError> {
+        if self.has_unsynced_indexes() {
             self.offsets.sync()?;
             self.times.sync()?;
             self.has_dirty_indexes = false;

@@ -103,6 +103,12 @@ impl Segments {
         self.all.iter().map(Segment::size).sum()
     }
 
+    /// Whether the data file is all that the log needs: it has all records since offset 0, and they fit into one page. Every start reads
+    /// such a log whole, so it has no indexes and no snapshot. Most partitions of many are like that at first.
+    pub(crate) fn is_tiny(&self) -> bool {
+        self.log_start_offset == Offset::ZERO && matches!(&self.all[..], [only] if only.is_tiny())
+    }
+
     /// All segments, in order. The last one is active.
     pub fn summaries(&self, now_ms: i64) -> impl Iterator<Item = SegmentSummary> {
         let ends = self.all.iter().skip(1).map(Segment::base_offset).chain([self.end_offset]);
@@ -219,11 +225,5 @@ impl Segments {
             Err(error) if error.is_passing() => Ok(()),
             rested => rested,
         }
-    }
-
-    /// Saves what the next start trusts after a clean stop. Call it after the data was flushed.
-    pub(crate) fn close(&mut self) -> Result<(), LogError> {
-        self.all.last_mut().map_or(Ok(()), Segment::sync_indexes)?;
-        self.list().add_last_aborts()
     }
 }

@@ -111,8 +111,19 @@ impl Snapshots {
         segments: &mut Segments,
         snapshots_until: Offset,
     ) -> Result<(), LogError> {
+        self.rebuild_from(snapshot::list(segments.directory())?, producers, segments, snapshots_until)
+    }
+
+    /// The same for those who know the offsets of the snapshots in the directory.
+    pub(crate) fn rebuild_from(
+        &mut self,
+        offsets: Vec<Offset>,
+        producers: &mut ProducerState,
+        segments: &mut Segments,
+        snapshots_until: Offset,
+    ) -> Result<(), LogError> {
         let usable_until = snapshots_until.min(segments.end_offset());
-        self.offsets = snapshot::list(segments.directory())?;
+        self.offsets = offsets;
         while let Some(offset) = self.offsets.pop_if(|offset| *offset > usable_until) {
             fs::remove(&snapshot::path(segments.directory(), offset))?;
         }

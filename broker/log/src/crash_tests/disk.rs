@@ -109,6 +109,15 @@ impl Disk {
                     rename(&mut self.durable_names, &change);
                 }
             }
+            Made::SyncFileSystem => {
+                for file in &mut self.files {
+                    for pending in std::mem::take(&mut file.pending) {
+                        put(&mut file.synced, &pending);
+                    }
+                }
+                self.pending_names.clear();
+                self.durable_names = self.names.clone();
+            }
             Made::Note(_) => {}
         }
     }

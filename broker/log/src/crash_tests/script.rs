@@ -14,6 +14,7 @@ use super::indexes::check_indexes;
 use crate::compaction::{CompactionError, OffsetMap, SwapProgress, compact};
 use crate::config::LogConfig;
 use crate::error::LogError;
+use crate::file_system::FileSystem;
 use crate::fs::faults::note;
 use crate::log::Log;
 use crate::recovery::OpenOptions;
@@ -285,7 +286,7 @@ impl Run {
             Step::Compact(slots) => self.compact(slots),
             Step::Reopen => {
                 if let Some(log) = self.log.take() {
-                    log.close()?;
+                    close(log, self.now_ms % 2 == 0)?;
                 }
                 self.flushed(self.attempt.end);
                 // A clean stop writes the checkpoint again, also when the log has become shorter.
@@ -363,6 +364,15 @@ impl Run {
             }
             _ => Ok(()),
         }
+    }
+}
+
+/// Closes a log by itself, or as a broker with many logs does.
+pub(super) fn close(mut log: Log, is_one_of_many: bool) -> Result<(), LogError> {
+    let file_system = log.directory().parent().and_then(FileSystem::of).filter(|_| is_one_of_many);
+    match file_system {
+        Some(file_system) if log.closing().write().is_ok() && file_system.sync()? => Ok(()),
+        _ => log.close(),
     }
 }
 

@@ -17,6 +17,7 @@ pub(crate) enum Made {
     Rename(PathBuf, PathBuf),
     Remove(PathBuf),
     SyncDirectory(PathBuf),
+    SyncFileSystem,
     /// The test's own note: what must be true from here on.
     Note(usize),
 }
@@ -77,6 +78,7 @@ pub(super) fn may_change(change: &Change<'_>) -> io::Result<()> {
             Change::Rename(from, to) => Made::Rename(from.to_owned(), to.to_owned()),
             Change::Remove(path) => Made::Remove(path.to_owned()),
             Change::SyncDirectory(path) => Made::SyncDirectory(path.to_owned()),
+            Change::SyncFileSystem(_) => Made::SyncFileSystem,
         });
         Ok(())
     })
@@ -90,6 +92,7 @@ pub(super) fn path_of<'a>(change: &Change<'a>) -> &'a Path {
         | Change::Sync(path)
         | Change::Rename(path, _)
         | Change::Remove(path)
-        | Change::SyncDirectory(path) => path,
+        | Change::SyncDirectory(path)
+        | Change::SyncFileSystem(path) => path,
     }
 }

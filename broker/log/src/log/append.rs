@@ -134,6 +134,9 @@ impl Log {
         if self.segments.active().is_some_and(|active| active.size() == 0 && active.base_offset() == offset) {
             return Ok(());
         }
+        // What a tiny log has done without. The new segment syncs these names along with its own.
+        self.epochs.write_if_put_off()?;
+        self.segments.active_mut()?.create_indexes()?;
         if self.flushes.must_flush_before_roll(offset) {
             let _allowed = SyncUnderLock::RollAfterTruncation.allow();
             self.flush()?;

@@ -39,6 +39,14 @@ impl Log {
         Ok(self.begin_flush()?.with_target(self.recovery_point()))
     }
 
+    /// A [`crate::FileSystem::sync`] has taken the place of the first flush. `generation` is what [`Self::generation`] was before that
+    /// sync began: another log, or this one under another name, may not be on disk.
+    pub fn note_first_flush(&mut self, generation: u64) {
+        if generation == self.generation {
+            self.flushes.note_name_synced();
+        }
+    }
+
     /// Whether a flush was begun with this log, and not with one that was here before it.
     pub fn has_begun(&self, ticket: &FlushTicket) -> bool {
         ticket.is_of(&self.health)
