@@ -197,8 +197,10 @@ impl ImageApplier<'_> {
             replica.assign_as(partition, &rules);
             LogReporter { image: &image, replica, partition }.queue_if_asked();
         }
-        // No new image makes the broker report their directories.
-        self.manager.shared.placement_changed.notify_one();
+        // No new image makes the broker report their directories. With only one, it would look at all replicas after each turn for nothing.
+        if self.manager.directories.all().len() > 1 {
+            self.manager.shared.placement_changed.notify_one();
+        }
         created.len()
     }
 

@@ -587,7 +587,10 @@ impl Partition {
     }
 
     fn take_rules(&self, state: &mut State, rules: &Arc<Rules>, wakes: &mut Wakes) {
-        self.rules.store(Arc::clone(rules));
+        // A store visits every thread of the process, and each image gives all partitions of a changed topic their rules again.
+        if !Arc::ptr_eq(&self.loaded_rules(), rules) {
+            self.rules.store(Arc::clone(rules));
+        }
         let Some(log) = &mut state.log else { return };
         log.set_config(rules.log_config());
         let Some(changed) = ReplicaTier::take_rules(&mut state.tier, log, rules.tier()) else { return };

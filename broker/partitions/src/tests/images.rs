@@ -236,6 +236,16 @@ fn an_image_with_many_new_replicas_leaves_those_of_large_topics_for_later() {
 }
 
 #[test]
+fn replicas_from_the_backlog_need_no_report_if_there_is_one_log_directory() {
+    let node = Node::new(&image(1, 1, 1, (5, 0), &[1]));
+    node.hears(new_topic(20, "large", AT_ONCE_MAX + 1));
+    while node.manager.work_on_backlog() {}
+    assert!(
+        futures_util::FutureExt::now_or_never(node.manager.shared().placement_changed.notified()).is_none()
+    );
+}
+
+#[test]
 fn a_second_batch_does_not_overtake_the_first_that_came_before_the_replica_was_created() {
     let node = Node::new(&image(1, 1, 1, (5, 0), &[1]));
     node.hears(new_topic(20, "large", AT_ONCE_MAX + 1));
