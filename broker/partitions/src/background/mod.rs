@@ -1,11 +1,12 @@
 //! Periodic work for all partitions: one task each for lag, checkpoints, retention and deletion, and for the group commit of
 //! `flush.messages=1`. Disk work runs on blocking threads, and each log directory has its own tasks for it, so that a disk that hangs
-//! does not stop the work on the others. `cleaner` compacts logs.
+//! does not stop the work on the others. `cleaner` compacts logs, and `first_flush` flushes new ones.
 //!
 //! The timers that run every few seconds skip the partitions that sleep (`partition/sleep.rs`). Retention, compaction and the checkpoint
 //! of recovery points run more rarely, and look at all partitions.
 
 mod cleaner;
+pub(crate) mod first_flush;
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -86,11 +87,7 @@ pub fn start(manager: &Arc<ReplicaManager>, tracker: &TaskTracker, stop: &Cancel
             );
         }
     });
-    every_in_each_directory(manager, tracker, stop, DELETION_CHECK_MS, |manager, log_dir| {
-        let now_ms = manager.shared().grant.clock().monotonic_ms();
-        for path in manager.directories().take_due_in(log_dir.path(), now_ms) {
-            crate::directories::remove(&path);
-        }
+    every_in_each_directory(manager, tracker, stop, DELETION_CHECK_MS, |_, log_dir| {
         if !log_dir.is_offline() {
             log_dir.check();
             log_dir.measure_room();
@@ -113,6 +110,8 @@ pub fn start(manager: &Arc<ReplicaManager>, tracker: &TaskTracker, stop: &Cancel
     tracker.spawn(checkpoint_cuts(Arc::clone(manager), stop.clone()));
     for log_dir in manager.directories().all() {
         tracker.spawn(flush_by_time(Arc::clone(manager), Arc::clone(log_dir), stop.clone()));
+        tracker.spawn(first_flush::run(Arc::clone(manager), Arc::clone(log_dir), stop.clone()));
+        tracker.spawn(remove_deleted(Arc::clone(manager), Arc::clone(log_dir), stop.clone()));
         let (manager, log_dir, stop) = (Arc::clone(manager), Arc::clone(log_dir), stop.clone());
         tracker.spawn(async move {
             tokio::select! {
@@ -130,6 +129,20 @@ pub(crate) fn checkpoint_high_watermarks(manager: &ReplicaManager, log_dir: &Arc
         *log_dir.checkpointed_changes.lock() == Some(changes) && manager.awake_partitions().is_empty();
     if !is_current && manager.checkpointer_of(log_dir).write_high_watermarks() {
         *log_dir.checkpointed_changes.lock() = Some(changes);
+    }
+}
+
+/// Removes deleted files and replicas when they are due. That takes long for a large topic, so nothing else waits for it.
+async fn remove_deleted(manager: Arc<ReplicaManager>, log_dir: Arc<LogDir>, stop: CancellationToken) {
+    let mut timer = timer(DELETION_CHECK_MS);
+    while stop.run_until_cancelled(timer.tick()).await.is_some() {
+        let now_ms = manager.shared().grant.clock().monotonic_ms();
+        let (due, stop) = (manager.directories().take_due_in(log_dir.path(), now_ms), stop.clone());
+        if !due.is_empty()
+            && let Err(error) = on_disk(move || crate::directories::remove_until(&due, &stop)).await
+        {
+            tracing::error!(%error, "removing deleted files failed unexpectedly");
+        }
     }
 }
 

@@ -176,21 +176,26 @@ struct Closed {
 
 fn close_directory(
     log_dir: &LogDir,
-    logs: Vec<(PartitionId, Loaded)>,
+    mut logs: Vec<(PartitionId, Loaded)>,
     broker_epoch: BrokerEpoch,
     threads: usize,
 ) {
-    let queue = Mutex::new(logs);
+    let threads = threads.max(CLOSE_THREADS_MIN);
+    let synced = sync_together(log_dir, &mut logs, threads);
+    if log_dir.is_offline() {
+        return;
+    }
+    let queue = Mutex::new(logs.into_iter().zip(synced));
     let closed = Mutex::new(Closed::default());
     let work = || {
         loop {
-            let Some((id, loaded)) = queue.lock().pop() else { return };
+            let Some(((id, loaded), is_synced)) = queue.lock().next() else { return };
             let mut offsets = loaded.offsets();
             let Loaded { topic, log, .. } = loaded;
             let log_end = log.as_ref().map(|log| log.end_offset());
             // One that could not be used has to be read and checked by the next start.
             let mut is_clean = log.is_some();
-            if let Some(Err(error)) = log.map(|log| log.close()) {
+            if let Some(Err(error)) = log.filter(|_| !is_synced).map(|log| log.close()) {
                 tracing::error!(topic, partition = id.index, %error, "a log was not closed cleanly");
                 is_clean = false;
             }
@@ -205,11 +210,7 @@ fn close_directory(
             }
         }
     };
-    std::thread::scope(|scope| {
-        for _ in 0..threads.max(CLOSE_THREADS_MIN) {
-            scope.spawn(work);
-        }
-    });
+    on_threads(threads, work);
     let Closed { offsets, failures } = closed.into_inner();
     let files = &log_dir.checkpoints;
     let files = [&files.high_watermarks, &files.recovery_points, &files.log_starts];
@@ -220,6 +221,40 @@ fn close_directory(
     if is_clean && let Err(error) = directory::write_clean_shutdown(log_dir.path(), broker_epoch) {
         tracing::error!(directory = %log_dir.path().display(), %error, "cannot write the clean-shutdown marker");
     }
+}
+
+/// If many logs have something to sync, writes their last files and syncs the file system once. Says for each log whether it is on disk
+/// now. The others have to be closed one by one, which also reports what is wrong with them.
+fn sync_together(log_dir: &LogDir, logs: &mut [(PartitionId, Loaded)], threads: usize) -> Vec<bool> {
+    let mut are_written = vec![false; logs.len()];
+    let mut unsynced = Vec::new();
+    for ((_, loaded), is_written) in logs.iter_mut().zip(&mut are_written) {
+        if let Some(log) = loaded.log.as_deref_mut()
+            && log.closing().needs_sync()
+        {
+            unsynced.push((log, is_written));
+        }
+    }
+    let Some(file_system) = log_dir.file_system_for(unsynced.len()) else { return are_written };
+    let queue = Mutex::new(unsynced);
+    on_threads(threads, || {
+        loop {
+            let Some((log, is_written)) = queue.lock().pop() else { return };
+            *is_written = file_system.holds(log.directory()) && log.closing().write().is_ok();
+        }
+    });
+    if !log_dir.sync_file_system() {
+        are_written.fill(false);
+    }
+    are_written
+}
+
+fn on_threads(threads: usize, work: impl Fn() + Sync) {
+    std::thread::scope(|scope| {
+        for _ in 0..threads {
+            scope.spawn(&work);
+        }
+    });
 }
 
 /// Whether a checkpoint was written. A disk that refuses takes the directory offline.

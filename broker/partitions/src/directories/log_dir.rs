@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use ottla_files::Fault;
-use ottla_log::LogError;
+use ottla_log::{FileSystem, LogError};
 use parking_lot::Mutex;
 use rustix::fs::Access;
 
@@ -27,6 +27,8 @@ const SHORT_PART: i64 = 16;
 const ENOUGH_PART: i64 = 2;
 /// The system may refuse to write although it reports space, for example because of a quota: try again after this long.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(10);
+/// So many logs are flushed with one sync of their file system. Fewer do not make up for waiting for all other files on it.
+pub(crate) const TOGETHER_MIN: usize = 500;
 
 /// One of `log.dirs`.
 #[derive(Debug)]
@@ -46,6 +48,10 @@ pub struct LogDir {
     pub partitions: AtomicUsize,
     /// To its group commit: partitions with `flush.messages=1` that have bytes to sync.
     pub sync_queue: WorkQueue<()>,
+    /// To `background::first_flush`: partitions whose logs have records and were never flushed.
+    pub(crate) young_logs: WorkQueue<()>,
+    /// None: logs can only be flushed one by one.
+    file_system: Option<FileSystem>,
     /// Followers that wait for this disk take turns, so that they need only a few threads.
     pub(crate) follower_turns: DiskTurns,
     pub(crate) append_pace: AppendPace,
@@ -55,6 +61,8 @@ pub struct LogDir {
     pub checkpoints: Checkpoints,
     /// How often partitions had woken up or fallen asleep when the timer last wrote the high watermarks.
     pub(crate) checkpointed_changes: Mutex<Option<u64>>,
+    #[cfg(test)]
+    pub(crate) syncs_of_file_system: AtomicUsize,
 }
 
 impl LogDir {
@@ -62,6 +70,7 @@ impl LogDir {
     pub fn new(path: PathBuf) -> Arc<Self> {
         let checkpoints = Checkpoints::new(&path);
         let identity = std::fs::metadata(&path).ok().map(|found| (found.dev(), found.ino()));
+        let file_system = FileSystem::of(&path);
         Arc::new(Self {
             path,
             identity,
@@ -73,11 +82,15 @@ impl LogDir {
             is_cordoned: AtomicBool::new(false),
             partitions: AtomicUsize::new(0),
             sync_queue: WorkQueue::default(),
+            young_logs: WorkQueue::default(),
+            file_system,
             follower_turns: DiskTurns::default(),
             append_pace: AppendPace::default(),
             stale_names: Mutex::default(),
             checkpoints,
             checkpointed_changes: Mutex::default(),
+            #[cfg(test)]
+            syncs_of_file_system: AtomicUsize::new(0),
         })
     }
 
@@ -138,6 +151,19 @@ impl LogDir {
         {
             self.fail(&LogError::io("cannot use", &self.path)(error));
         }
+    }
+
+    /// The file system, if one sync of it is the better way to flush so many logs.
+    pub(crate) fn file_system_for(&self, logs: usize) -> Option<&FileSystem> {
+        self.file_system.as_ref().filter(|_| logs >= TOGETHER_MIN)
+    }
+
+    /// Syncs the whole file system. False: the logs have to be flushed one by one, unless the directory is offline now.
+    pub(crate) fn sync_file_system(&self) -> bool {
+        #[cfg(test)]
+        self.syncs_of_file_system.fetch_add(1, Ordering::Relaxed);
+        let synced = self.file_system.as_ref().map_or(Ok(false), FileSystem::sync);
+        synced.inspect_err(|error| self.fail(error)).unwrap_or(false)
     }
 
     /// Asks the system how much room is left on the disk.

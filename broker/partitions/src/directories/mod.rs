@@ -28,6 +28,7 @@ use ottla_log::{Log, LogError, OpenOptions};
 use ottla_metadata::config;
 use ottla_replica::on_disk::{self, Fate, Found, LogEnd};
 use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use self::checkpoints::Checkpointed;
@@ -582,6 +583,13 @@ pub fn check_cordons(log_dirs: &[PathBuf], cordoned: &str) -> Result<(), String>
             let known: Vec<String> = log_dirs.iter().map(|log_dir| log_dir.display().to_string()).collect();
             Err(format!("cordoned.log.dirs: {path} is not one of log.dirs: {}", known.join(",")))
         }
+    }
+}
+
+/// Removes renamed files and directories until `stop`. The next start finds the others by their names.
+pub(crate) fn remove_until(paths: &[PathBuf], stop: &CancellationToken) {
+    for path in paths.iter().take_while(|_| !stop.is_cancelled()) {
+        remove(path);
     }
 }
 

@@ -66,15 +66,14 @@ impl Flusher<'_> {
             .is_some_and(|log| self.partition.loaded_rules().is_flush_due(log.unflushed_records()))
     }
 
-    /// `flush.ms`: syncs a log that was not synced for so long. Whatever the setting, it syncs a young log once: a loss of power
-    /// takes the end of a log, and not the file that says whose it is, nor its directory. It also syncs closed segments, as Kafka
-    /// does: after a crash, only the rest has to be read.
+    /// `flush.ms`: syncs a log that was not synced for so long. Whatever the setting, it leaves a young log to
+    /// `background::first_flush`. It also syncs closed segments, as Kafka does: after a crash, only the rest has to be read.
     pub fn flush_if_due(&self, now_ms: i64) {
         let needs =
             self.partition.lock().log.as_deref().map(|log| (log.has_unsynced_segments(), log.is_young()));
         match needs {
             Some((true, _)) => _ = self.sync(),
-            Some((false, true)) => _ = self.sync_with(Log::begin_first_flush),
+            Some((false, true)) => self.partition.log_dir().young_logs.put(self.partition.id(), ()),
             _ => {}
         }
         let flushed_ms = self.partition.flushed_ms.load(Ordering::Relaxed);
@@ -86,6 +85,11 @@ impl Flusher<'_> {
         if is_due || flushed_ms == i64::MIN {
             self.partition.flushed_ms.store(now_ms, Ordering::Relaxed);
         }
+    }
+
+    /// The first flush of a young log by itself. Blocks: only on a blocking thread.
+    pub(crate) fn flush_first(&self) {
+        self.sync_with(Log::begin_first_flush);
     }
 
     /// What is in the log and was never synced counts for nothing with `flush.messages=1`, and no append may come that would have

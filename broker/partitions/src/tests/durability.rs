@@ -242,6 +242,7 @@ fn closed_segments_are_flushed_whatever_the_settings() {
     for _ in 0..5 {
         partition.as_leader().append(large.clone(), 1, Clock::wall_ms()).unwrap();
         partition.flusher().flush_if_due(Clock::wall_ms());
+        many_logs::flush_young_logs(&manager, &tokio_util::sync::CancellationToken::new());
         assert!(!partition.lock().log.as_ref().unwrap().is_young(), "a new log is flushed once");
         recovery_points.push(partition.lock().log.as_ref().unwrap().recovery_point());
     }

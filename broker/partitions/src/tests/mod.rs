@@ -2,6 +2,7 @@
 
 mod durability;
 mod images;
+mod many_logs;
 mod moves;
 pub(crate) mod requests;
 mod sleep;
