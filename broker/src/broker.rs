@@ -18,7 +18,7 @@ use ottla_api::network::dynamic_limits;
 use ottla_api::network::{ConnectionContext, ConnectionLimits, Handler, Listener};
 use ottla_api::options::BrokerOptions;
 use ottla_handlers::Dispatcher;
-use ottla_link::Grant;
+use ottla_link::{Grant, ImageHandle};
 use ottla_metadata::config;
 use ottla_metadata::election::may_lead;
 use ottla_metadata::image::BrokerId;
@@ -37,6 +37,8 @@ pub use crate::start_error::StartError;
 
 /// A controlled shutdown that takes longer than this is cut short: the others will notice soon enough.
 const CONTROLLED_SHUTDOWN_MAX: Duration = Duration::from_secs(30);
+/// The same for a broker that has nobody to hand over to. If the others have stopped, the quorum has often gone with them.
+const LAST_SHUTDOWN_MAX: Duration = Duration::from_secs(1);
 /// How long clients can still reach this broker after its leadership has moved away. If it refuses a producer and names the next
 /// leader, the producer goes there immediately. If the connection simply ended during a request, the producer would first have to
 /// ask for the leader.
@@ -213,7 +215,14 @@ impl Broker {
             let moved = {
                 let mut may_stop = self.may_stop.clone();
                 let moved = may_stop.wait_for(|may_stop| *may_stop);
-                tokio::time::timeout(CONTROLLED_SHUTDOWN_MAX, moved).await.is_ok()
+                let is_last = async {
+                    await_no_successor(&self.context.image, BrokerId(self.context.options.node_id)).await;
+                    tokio::time::sleep(LAST_SHUTDOWN_MAX).await;
+                };
+                tokio::select! {
+                    moved = tokio::time::timeout(CONTROLLED_SHUTDOWN_MAX, moved) => moved.is_ok(),
+                    () = is_last => false,
+                }
             };
             tracing::info!(moved, "leadership handover finished");
             if moved {
@@ -240,8 +249,7 @@ impl Broker {
     /// Serves on for a moment, where there are clients and somebody else to go to.
     async fn see_off(&self) {
         let own = BrokerId(self.context.options.node_id);
-        let image = self.context.image.current();
-        if !image.brokers().any(|broker| broker.id != own && broker.is_eligible()) {
+        if !has_successor(&self.context.image, own) {
             return;
         }
         // The controller's permission to stop can overtake the entry that begins the shutdown and moves the leadership.
@@ -255,6 +263,16 @@ impl Broker {
             tokio::time::sleep(FAREWELL_LOOK).await;
         }
     }
+}
+
+/// Whether another broker could take over partitions.
+fn has_successor(image: &ImageHandle, own: BrokerId) -> bool {
+    image.current().brokers().any(|broker| broker.id != own && broker.is_eligible())
+}
+
+async fn await_no_successor(image: &ImageHandle, own: BrokerId) {
+    // The handle keeps the sender alive.
+    drop(image.watch().wait_for(|_| !has_successor(image, own)).await);
 }
 
 fn security(options: &BrokerOptions) -> Result<Arc<NodeSecurity>, SecurityError> {

@@ -139,6 +139,18 @@ fn a_node_that_is_told_to_stop_hands_over_and_ends_well() {
     assert_eq!(found, expected);
 }
 
+/// The last node has no quorum that could allow it to stop. Kubernetes would kill it before it has closed its logs.
+#[test]
+fn the_last_node_of_a_cluster_does_not_wait_for_a_handover() {
+    let mut cluster = Cluster::start(3, &[]).unwrap();
+    cluster.create_topic("t", 3, 3, &[]).unwrap();
+    for node in &mut cluster.nodes {
+        let began = std::time::Instant::now();
+        assert_eq!(node.stop().unwrap().code(), Some(0), "{}", node.log());
+        assert!(began.elapsed() < Duration::from_secs(25), "{}", node.log());
+    }
+}
+
 #[test]
 fn a_directory_in_use_is_refused_and_its_owner_named() {
     let mut cluster = Cluster::start(1, &[]).unwrap();
