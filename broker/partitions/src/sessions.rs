@@ -6,7 +6,7 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_ids::BrokerId;
@@ -16,11 +16,9 @@ use ottla_replica::fetch_session::{
 };
 use ottla_security::Principal;
 use ottla_security::fetch_budgets::Reader;
-use ottla_security::turns::{Asker, Turn, Turns};
 use ottla_tier_store::{DownloadQuota, Requester};
 use ottla_wire::error_code::ErrorCode;
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -358,20 +356,11 @@ async fn run(
         }
         turn.take();
         may_wait = shell.interest.woken_between(next_look, until).await || until < deadline;
-        if may_wait && next_look.is_some() && request.replica.is_none() {
-            turn = tokio::time::timeout_at(deadline, turn_to_look_again(&request.owner)).await.ok();
+        if may_wait && next_look.is_some() {
+            turn = tokio::time::timeout_at(deadline, request.reader.turn_to_look_again()).await.ok();
         }
     }
     FetchAnswer { error: ErrorCode::None, session_id: shell.id, partitions: Vec::new(), is_early: false }
-}
-
-/// One append can wake thousands of fetches that each find too little in hundreds of partitions. Those of a user look one after the other,
-/// and let the worker see the sockets in between. No user waits for the turn of another.
-async fn turn_to_look_again(user: &Principal) -> Option<Turn> {
-    static TURNS: LazyLock<Turns> = LazyLock::new(|| Turns::new(Semaphore::MAX_PERMITS, 1));
-    let turn = TURNS.take(&Asker::named(Arc::clone(&user.name))).await.ok();
-    tokio::task::yield_now().await;
-    turn
 }
 
 /// Reads what active partitions have, as far as there is room. None: a later request of the session has arrived, which

@@ -12,10 +12,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use crate::Principal;
 use crate::asker::{add, subtract, user_share};
+use crate::turns::{Asker, Turn, Turns};
 
 /// Responses can use this part of the files that the process may open. Connections can use a half, and logs a quarter.
 const SHARE_OF_LIMIT: u64 = 8;
@@ -134,6 +136,15 @@ impl Reader {
     /// Counts the files of a response.
     pub fn hold(self, count: usize) -> Option<Held> {
         FILES.hold(self, count)
+    }
+
+    /// One append can wake thousands of fetches that each find too little in hundreds of partitions. Those of a client look one after the
+    /// other, and let the worker see the sockets in between. No client waits for the turn of another, and a broker needs none.
+    pub async fn turn_to_look_again(self) -> Option<Turn> {
+        static TURNS: LazyLock<Turns> = LazyLock::new(|| Turns::new(Semaphore::MAX_PERMITS, 1));
+        let turn = TURNS.take(&Asker::named(self.0?.client.to_string())).await.ok();
+        tokio::task::yield_now().await;
+        turn
     }
 
     /// Counts a fetch that is about to wait. `None`: too many wait already, so answer it now.

@@ -309,6 +309,9 @@ impl Connection {
                 next_large_turn.set(Fuse::terminated());
                 next_place.set(Fuse::terminated());
             }
+            if self.outbox.has_file() {
+                self.pace.leave_queue_of_answers();
+            }
             // Also if the outbox is empty: the last bytes of an answer can still wait in the buffer of TLS.
             let drained = self.outbox.write(&mut write_side).await?;
             self.clock.written(self.outbox.bytes());
@@ -326,7 +329,7 @@ impl Connection {
             }
             tokio::select! {
                 biased;
-                Some(arrived) = self.pace.timed(self.waiting.next()), if !self.waiting.is_empty() => {
+                Some(arrived) = self.pace.timed(self.waiting.next(), !self.client.is_broker), if !self.waiting.is_empty() => {
                     if self.authentication.is_long_over() {
                         return Err(Ending::Refused("the client's login expired while it waited".to_owned()));
                     }
@@ -511,6 +514,7 @@ impl Connection {
     fn dispatch_large(&mut self) -> Result<(), Ending> {
         let Some(frame) = self.large.take() else { return Ok(()) };
         let asked = Asked::of(&frame);
+        self.pace.leave_queue_of_answers();
         let answer = aside(|| self.dispatch_timed(frame));
         self.take(answer, asked)
     }

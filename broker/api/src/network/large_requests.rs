@@ -62,7 +62,9 @@ mod tests {
         const VERSION: i16 = 7;
         let mut encoder = Encoder::new();
         // The header, with correlation ID 1 and no client ID.
-        [api.code(), VERSION, 0, 1, -1].into_iter().for_each(|number| encoder.i16(number));
+        for number in [api.code(), VERSION, 0, 1, -1] {
+            encoder.i16(number);
+        }
         request.encode(&mut encoder, VERSION).unwrap();
         encoder.finish().into_bytes()
     }

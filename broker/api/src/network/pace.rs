@@ -11,6 +11,7 @@ use std::sync::{Arc, LazyLock, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::future::{BoxFuture, OptionFuture};
 use ottla_security::Principal;
 use ottla_security::turns::Asker;
 use parking_lot::Mutex;
@@ -27,11 +28,12 @@ const QUEUEING_MS: u64 = 100;
 const FEW_CONNECTIONS: usize = 16;
 
 /// The queues of one connection.
-#[derive(Debug)]
 pub(super) struct Pace {
     of_client: Arc<Queue>,
     /// `None`: the client has not signed in, or is a broker.
     of_user: Option<Arc<Queue>>,
+    /// Lasts from one call of [`Self::timed`] to the next. A new one would begin at the back of the queues.
+    answer_place: Option<BoxFuture<'static, Place>>,
 }
 
 /// A connection's places in its queues. They are free again when this is dropped.
@@ -53,7 +55,11 @@ impl Pace {
         let asker = Asker::new(principal, address);
         let of_user = asker.everywhere().map(Queue::of);
         // Without a user's queue, an IPv6 host could get a queue for each of its connections.
-        Self { of_client: Queue::of(if of_user.is_some() { asker } else { asker.by_network() }), of_user }
+        Self {
+            of_client: Queue::of(if of_user.is_some() { asker } else { asker.by_network() }),
+            of_user,
+            answer_place: None,
+        }
     }
 
     /// All brokers are the same user, and they ask on behalf of all clients. So one broker does not wait for another.
@@ -67,17 +73,24 @@ impl Pace {
 
     /// Some requests do their work while the connection waits for their answers, and one new record can wake thousands. That time counts
     /// too, and if it is long, each further step needs a place.
-    pub(super) async fn timed<T>(&self, answer: impl Future<Output = T>) -> T {
+    pub(super) async fn timed<T>(&mut self, answer: impl Future<Output = T>, may_queue: bool) -> T {
         let mut answer = std::pin::pin!(answer);
         loop {
             let is_timed = self.queues().any(Queue::has_many_connections);
-            let must_queue =
-                is_timed && self.queues().any(|queue| queue.are_answers_queueing(Instant::now()));
-            let place = if must_queue { Some(self.place().await) } else { None };
-            if must_queue {
-                // Before the step: after it, this task must notice when the answer wakes it.
-                tokio::task::yield_now().await;
+            let must_queue = is_timed
+                && may_queue
+                && self.queues().any(|queue| queue.are_answers_queueing(Instant::now()));
+            if must_queue && self.answer_place.is_none() {
+                let place = self.place();
+                self.answer_place = Some(Box::pin(async move {
+                    let place = place.await;
+                    // Before the step: after it, this task must notice when the answer wakes it.
+                    tokio::task::yield_now().await;
+                    place
+                }));
             }
+            let place = OptionFuture::from(self.answer_place.as_mut()).await;
+            self.answer_place = None;
             let began = is_timed.then(Instant::now);
             let polled = std::future::poll_fn(|task| Poll::Ready(answer.as_mut().poll(task))).await;
             if let Some(began) = began {
@@ -89,6 +102,11 @@ impl Pace {
             }
             next_wake().await;
         }
+    }
+
+    /// The connection is about to wait for something else. If its place came meanwhile, everybody behind it would wait too.
+    pub(super) fn leave_queue_of_answers(&mut self) {
+        self.answer_place = None;
     }
 
     fn note_answer_step(&self, began: Instant, ended: Instant) {
@@ -236,16 +254,23 @@ mod tests {
     #[tokio::test]
     async fn slow_answers_need_a_place_and_still_notice_when_they_can_go_on() {
         let user = Principal::user("with many fetches");
-        let all: Vec<_> = (0..20).map(|_| Pace::of(&user, [10, 0, 0, 1].into())).collect();
+        let mut all: Vec<_> = (0..20).map(|_| Pace::of(&user, [10, 0, 0, 1].into())).collect();
         let (now, place) = (Instant::now(), all[0].place().await);
         all[0].note_turn(now, now + LONG_ENOUGH);
-        assert!(all[1].timed(async {}).now_or_never().is_some());
+        assert!(all[1].timed(async {}, true).now_or_never().is_some());
         all[0].note_answer_step(now, now + LONG_ENOUGH);
+        assert!(all[1].timed(async {}, false).now_or_never().is_some(), "brokers do not queue up");
+        // It keeps this position, ahead of the next.
+        assert!(all[1].timed(async {}, true).now_or_never().is_none());
+        assert!(all[2].timed(async {}, true).now_or_never().is_none());
         let (has_begun, (go_on, can_go_on)) = (Cell::new(false), tokio::sync::oneshot::channel());
-        let answer = all[1].timed(async {
-            has_begun.set(true);
-            can_go_on.await
-        });
+        let answer = all[1].timed(
+            async {
+                has_begun.set(true);
+                can_go_on.await
+            },
+            true,
+        );
         let others = async {
             for _ in 0..10 {
                 tokio::task::yield_now().await;
