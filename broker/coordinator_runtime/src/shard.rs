@@ -364,7 +364,7 @@ impl<C: Coordinator> Shard<C> {
                 bytes = batch.len();
                 self.partition
                     .as_leader()
-                    .append_as_coordinator(batch, -1, self.leader_epoch, Clock::wall_ms())
+                    .append_as_coordinator(batch, -1, self.leader_epoch)
                     .map_err(|refusal| append_refusal(refusal.code))
             });
         match outcome {

@@ -45,7 +45,7 @@ fn filled(directory: &TempDir, bytes: usize, segment_bytes: usize, keys: usize) 
     let mut log = create(directory, segment_bytes);
     let mut key = 0;
     while log.size_bytes() < bytes as u64 {
-        log.append_as_leader(&mut batch(16 * 1024, key, keys), LeaderEpoch(0), 1_000).unwrap();
+        log.append_as_leader(&batch(16 * 1024, key, keys), LeaderEpoch(0)).unwrap();
         key += 16 * 1024 / 116;
     }
     log.update_high_watermark(log.end_offset());
@@ -59,16 +59,14 @@ fn append_16_kib(bencher: Bencher) {
     let mut log = create(&directory, 256 * MIB);
     let one = batch(16 * 1024, 0, 1_000);
     let mut appended = 0;
-    bencher.counter(BytesCount::new(one.len())).with_inputs(|| one.clone()).bench_local_values(
-        |mut batch| {
-            appended += 1;
-            if appended % 10_000 == 0 {
-                let end = log.end_offset();
-                log.truncate_fully_and_start_at(end).unwrap();
-            }
-            log.append_as_leader(&mut batch, LeaderEpoch(0), 1_000).unwrap()
-        },
-    );
+    bencher.counter(BytesCount::new(one.len())).with_inputs(|| one.clone()).bench_local_values(|batch| {
+        appended += 1;
+        if appended % 10_000 == 0 {
+            let end = log.end_offset();
+            log.truncate_fully_and_start_at(end).unwrap();
+        }
+        log.append_as_leader(&batch, LeaderEpoch(0)).unwrap()
+    });
 }
 
 #[divan::bench]

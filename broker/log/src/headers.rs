@@ -143,12 +143,7 @@ pub(crate) mod tests {
         for (time_ms, size) in (0..).zip(sizes) {
             let mut builder = BatchBuilder::new(BatchOptions::default());
             builder.add(time_ms, None, Some(&vec![0; size]), &[]).unwrap();
-            log.append_as_leader(
-                &mut BytesMut::from(&builder.finish().unwrap()[..]),
-                LeaderEpoch(0),
-                time_ms,
-            )
-            .unwrap();
+            log.append_as_leader(&BytesMut::from(&builder.finish().unwrap()[..]), LeaderEpoch(0)).unwrap();
         }
         (log, directory)
     }

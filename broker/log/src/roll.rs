@@ -111,12 +111,7 @@ mod segment_limit_tests {
         for time_ms in (0..200).step_by(10) {
             let mut builder = BatchBuilder::new(BatchOptions::default());
             builder.add(time_ms, None, Some(b"v"), &[]).unwrap();
-            log.append_as_leader(
-                &mut BytesMut::from(&builder.finish().unwrap()[..]),
-                LeaderEpoch(0),
-                time_ms,
-            )
-            .unwrap();
+            log.append_as_leader(&BytesMut::from(&builder.finish().unwrap()[..]), LeaderEpoch(0)).unwrap();
         }
         assert_eq!(log.segments.all().len(), 11);
     }

@@ -43,15 +43,11 @@ fn the_last_value_of_each_key_stays_at_its_offset_and_batches_keep_their_range()
     let mut log = create(directory.path(), config());
     for (codec, keys) in [(Codec::None, "abcab"), (Codec::Gzip, "cdefd"), (Codec::Zstd, "xxxxy")] {
         let records: Vec<Keyed> = keys.bytes().map(|key| (vec![key], Some(vec![key; 3]))).collect();
-        log.append_as_leader(&mut keyed(&records, 5, codec), LeaderEpoch(3), 5).unwrap();
+        log.append_as_leader(&keyed(&records, 5, codec), LeaderEpoch(3)).unwrap();
     }
     log.roll().unwrap();
-    log.append_as_leader(
-        &mut keyed(&[(b"end".to_vec(), Some(b"x".to_vec()))], 5, Codec::None),
-        LeaderEpoch(3),
-        5,
-    )
-    .unwrap();
+    log.append_as_leader(&keyed(&[(b"end".to_vec(), Some(b"x".to_vec()))], 5, Codec::None), LeaderEpoch(3))
+        .unwrap();
     log.update_high_watermark(Offset(16));
     assert_eq!(compact_all(&mut log, None, 1_000, 1 << 20), Offset(15));
     let offsets: Vec<i64> = pairs(&log).into_iter().map(|(offset, ..)| offset).collect();
@@ -81,13 +77,13 @@ fn tombstones_stay_for_their_time_and_then_go() {
     let settings = LogConfig { delete_retention_ms: 1_000, ..config() };
     let mut log = create(directory.path(), settings);
     let a = |value: Option<&[u8]>| vec![(b"a".to_vec(), value.map(<[u8]>::to_vec))];
-    log.append_as_leader(&mut keyed(&a(Some(b"1")), 5, Codec::None), LeaderEpoch(0), 5).unwrap();
-    log.append_as_leader(&mut keyed(&a(None), 7, Codec::None), LeaderEpoch(0), 7).unwrap();
+    log.append_as_leader(&keyed(&a(Some(b"1")), 5, Codec::None), LeaderEpoch(0)).unwrap();
+    log.append_as_leader(&keyed(&a(None), 7, Codec::None), LeaderEpoch(0)).unwrap();
     let mut checkpoint = None;
     for (now_ms, left) in [(100, vec![1]), (1_099, vec![1]), (1_100, vec![])] {
         log.roll().unwrap();
-        let mut end = keyed(&[(b"end".to_vec(), Some(b"x".to_vec()))], 5, Codec::None);
-        log.append_as_leader(&mut end, LeaderEpoch(0), 5).unwrap();
+        let end = keyed(&[(b"end".to_vec(), Some(b"x".to_vec()))], 5, Codec::None);
+        log.append_as_leader(&end, LeaderEpoch(0)).unwrap();
         log.update_high_watermark(log.end_offset());
         checkpoint = Some(compact_all(&mut log, checkpoint, now_ms, 1 << 20));
         let found: Vec<i64> =
@@ -106,7 +102,7 @@ fn an_emptied_batch_stays_only_while_it_is_the_last_of_its_segment() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = create(directory.path(), LogConfig { delete_retention_ms: 1_000, ..config() });
     let append = |log: &mut Log, key: u8, value: Option<Vec<u8>>| {
-        log.append_as_leader(&mut keyed(&[(vec![key], value)], 5, Codec::None), LeaderEpoch(0), 5).unwrap();
+        log.append_as_leader(&keyed(&[(vec![key], value)], 5, Codec::None), LeaderEpoch(0)).unwrap();
         log.roll().unwrap();
         log.update_high_watermark(log.end_offset());
     };
@@ -127,28 +123,23 @@ fn aborted_records_go_markers_stay_for_their_time_and_each_producers_last_batch_
     let directory = tempfile::tempdir().unwrap();
     let settings = LogConfig { delete_retention_ms: 1_000, ..config() };
     let mut log = create(directory.path(), settings);
-    log.append_as_leader(
-        &mut keyed(&[(b"k".to_vec(), Some(b"good".to_vec()))], 5, Codec::None),
-        LeaderEpoch(0),
-        5,
-    )
-    .unwrap();
+    log.append_as_leader(&keyed(&[(b"k".to_vec(), Some(b"good".to_vec()))], 5, Codec::None), LeaderEpoch(0))
+        .unwrap();
     for sequence in 0..3 {
-        log.append_as_leader(&mut transactional(9, sequence, b"k", b"bad"), LeaderEpoch(0), 5).unwrap();
+        log.append_as_leader(&transactional(9, sequence, b"k", b"bad"), LeaderEpoch(0)).unwrap();
     }
-    log.append_as_leader(&mut abort(9), LeaderEpoch(0), 5).unwrap(); // offset 4
-    log.append_as_leader(&mut transactional(8, 0, b"c", b"1"), LeaderEpoch(0), 5).unwrap();
-    log.append_as_leader(&mut commit(8), LeaderEpoch(0), 5).unwrap(); // offset 6
-    log.append_as_leader(&mut transactional(8, 1, b"c", b"2"), LeaderEpoch(0), 5).unwrap();
-    log.append_as_leader(&mut commit(8), LeaderEpoch(0), 5).unwrap(); // offset 8
+    log.append_as_leader(&abort(9), LeaderEpoch(0)).unwrap(); // offset 4
+    log.append_as_leader(&transactional(8, 0, b"c", b"1"), LeaderEpoch(0)).unwrap();
+    log.append_as_leader(&commit(8), LeaderEpoch(0)).unwrap(); // offset 6
+    log.append_as_leader(&transactional(8, 1, b"c", b"2"), LeaderEpoch(0)).unwrap();
+    log.append_as_leader(&commit(8), LeaderEpoch(0)).unwrap(); // offset 8
     let mut checkpoint = None;
     let mut seen = Vec::new();
     for now_ms in [100, 200, 1_500] {
         log.roll().unwrap();
         log.append_as_leader(
-            &mut keyed(&[(b"end".to_vec(), Some(b"x".to_vec()))], 5, Codec::None),
+            &keyed(&[(b"end".to_vec(), Some(b"x".to_vec()))], 5, Codec::None),
             LeaderEpoch(0),
-            5,
         )
         .unwrap();
         log.update_high_watermark(log.end_offset());
@@ -170,13 +161,11 @@ fn aborted_records_go_markers_stay_for_their_time_and_each_producers_last_batch_
     let mut log = open(directory.path(), config(), false);
     log.update_high_watermark(log.end_offset());
     // Its transaction has ended, so what comes with the same sequence is no repetition; that it is refused shows that it is known.
-    let again = log.append_as_leader(&mut transactional(8, 1, b"c", b"2"), LeaderEpoch(0), 5);
+    let again = log.append_as_leader(&transactional(8, 1, b"c", b"2"), LeaderEpoch(0));
     assert!(matches!(again, Err(LogError::OutOfOrderSequence { last: 1, found: 1, .. })), "{again:?}");
+    assert!(!log.append_as_leader(&transactional(8, 2, b"c", b"3"), LeaderEpoch(0)).unwrap().is_duplicate);
     assert!(
-        !log.append_as_leader(&mut transactional(8, 2, b"c", b"3"), LeaderEpoch(0), 5).unwrap().is_duplicate
-    );
-    assert!(
-        log.append_as_leader(&mut transactional(9, 7, b"c", b"2"), LeaderEpoch(0), 5).is_err(),
+        log.append_as_leader(&transactional(9, 7, b"c", b"2"), LeaderEpoch(0)).is_err(),
         "its sequence is known"
     );
 }
@@ -196,17 +185,17 @@ fn tombstones_and_markers_wait_for_a_replica_that_is_not_in_sync() {
             replica.append_as_follower(&slice.to_bytes().unwrap(), LeaderEpoch(0)).unwrap();
         }
     };
-    log.append_as_leader(&mut record(b"deleted", Some(b"v")), LeaderEpoch(0), 5).unwrap();
-    log.append_as_leader(&mut transactional(9, 0, b"k", b"v"), LeaderEpoch(0), 5).unwrap();
+    log.append_as_leader(&record(b"deleted", Some(b"v")), LeaderEpoch(0)).unwrap();
+    log.append_as_leader(&transactional(9, 0, b"k", b"v"), LeaderEpoch(0)).unwrap();
     fetch(&log, &mut replica);
-    log.append_as_leader(&mut commit(9), LeaderEpoch(0), 5).unwrap();
-    log.append_as_leader(&mut record(b"deleted", None), LeaderEpoch(0), 5).unwrap();
-    log.append_as_leader(&mut record(b"k", Some(b"new")), LeaderEpoch(0), 5).unwrap();
+    log.append_as_leader(&commit(9), LeaderEpoch(0)).unwrap();
+    log.append_as_leader(&record(b"deleted", None), LeaderEpoch(0)).unwrap();
+    log.append_as_leader(&record(b"k", Some(b"new")), LeaderEpoch(0)).unwrap();
     let mut checkpoint = None;
     let mut pass = |log: &mut Log, now_ms, waits| {
         log.delete_old_segments(now_ms, log.end_offset()).unwrap();
         log.roll().unwrap();
-        log.append_as_leader(&mut record(b"end", Some(b"x")), LeaderEpoch(0), 5).unwrap();
+        log.append_as_leader(&record(b"end", Some(b"x")), LeaderEpoch(0)).unwrap();
         log.update_high_watermark(log.end_offset());
         let mut plan = log.compaction().plan(checkpoint, now_ms).unwrap().unwrap();
         if waits {
@@ -240,16 +229,16 @@ fn a_transaction_that_has_ended_stays_so_whichever_snapshot_recovery_begins_with
     let mut log = create(directory.path(), config());
     let record = |key: &[u8], bytes| keyed(&[(key.to_vec(), Some(vec![1; bytes]))], 5, Codec::None);
     // The first two segments are so full that compaction does not merge them.
-    log.append_as_leader(&mut transactional(9, 0, b"k", b"v"), LeaderEpoch(0), 5).unwrap();
-    log.append_as_leader(&mut record(b"large", 1_700), LeaderEpoch(0), 5).unwrap();
+    log.append_as_leader(&transactional(9, 0, b"k", b"v"), LeaderEpoch(0)).unwrap();
+    log.append_as_leader(&record(b"large", 1_700), LeaderEpoch(0)).unwrap();
     log.roll().unwrap();
-    log.append_as_leader(&mut commit(9), LeaderEpoch(0), 5).unwrap();
-    log.append_as_leader(&mut record(b"k", 200), LeaderEpoch(0), 5).unwrap();
+    log.append_as_leader(&commit(9), LeaderEpoch(0)).unwrap();
+    log.append_as_leader(&record(b"k", 200), LeaderEpoch(0)).unwrap();
     let mut checkpoint = None;
     for now_ms in [0, 2 * DAY_MS, 4 * DAY_MS, 6 * DAY_MS] {
         log.delete_old_segments(now_ms, log.end_offset()).unwrap();
         log.roll().unwrap();
-        log.append_as_leader(&mut record(b"end", 1), LeaderEpoch(0), 5).unwrap();
+        log.append_as_leader(&record(b"end", 1), LeaderEpoch(0)).unwrap();
         log.update_high_watermark(log.end_offset());
         checkpoint = Some(compact_all(&mut log, checkpoint, now_ms, 1 << 20));
     }
@@ -267,18 +256,18 @@ fn open_transactions_young_records_and_the_active_segment_are_not_touched() {
     let mut log = create(directory.path(), LogConfig { min_compaction_lag_ms: 100, ..config() });
     let same = |timestamp| keyed(&[(b"a".to_vec(), Some(b"1".to_vec()))], timestamp, Codec::None);
     for timestamp in [0, 10, 500, 510] {
-        log.append_as_leader(&mut same(timestamp), LeaderEpoch(0), timestamp).unwrap();
+        log.append_as_leader(&same(timestamp), LeaderEpoch(0)).unwrap();
         log.roll().unwrap();
     }
-    log.append_as_leader(&mut same(510), LeaderEpoch(0), 510).unwrap();
+    log.append_as_leader(&same(510), LeaderEpoch(0)).unwrap();
     log.update_high_watermark(Offset(5));
     assert_eq!(log.cleanable(None, 550).unwrap().end, Offset(2), "younger than the lag");
     assert_eq!(log.cleanable(None, 700).unwrap().end, Offset(4), "the active segment");
     log.update_high_watermark(Offset(3));
     assert_eq!(log.cleanable(None, 700).unwrap().end, Offset(3), "the high watermark");
-    log.append_as_leader(&mut transactional(9, 0, b"k", b"v"), LeaderEpoch(0), 5).unwrap();
+    log.append_as_leader(&transactional(9, 0, b"k", b"v"), LeaderEpoch(0)).unwrap();
     log.roll().unwrap();
-    log.append_as_leader(&mut same(510), LeaderEpoch(0), 510).unwrap();
+    log.append_as_leader(&same(510), LeaderEpoch(0)).unwrap();
     log.update_high_watermark(Offset(7));
     assert_eq!(log.cleanable(None, 700).unwrap().end, Offset(5), "an open transaction");
     log.set_config(LogConfig { max_compaction_lag_ms: 300, min_cleanable_dirty_ratio: 1.0, ..config() });
@@ -292,14 +281,14 @@ fn nothing_behind_the_high_watermark_is_touched_in_a_segment_that_reaches_beyond
     let directory = tempfile::tempdir().unwrap();
     let mut log = create(directory.path(), config());
     let same = || keyed(&[(b"a".to_vec(), Some(b"1".to_vec()))], 5, Codec::None);
-    log.append_as_leader(&mut same(), LeaderEpoch(0), 5).unwrap();
-    log.append_as_leader(&mut same(), LeaderEpoch(0), 5).unwrap();
-    log.append_as_leader(&mut transactional(9, 0, b"k", b"v"), LeaderEpoch(0), 5).unwrap();
-    log.append_as_leader(&mut transactional(9, 1, b"k", b"v"), LeaderEpoch(0), 5).unwrap();
-    log.append_as_leader(&mut abort(9), LeaderEpoch(0), 5).unwrap();
-    log.append_as_leader(&mut keyed(&[(b"a".to_vec(), None)], 5, Codec::None), LeaderEpoch(0), 5).unwrap();
+    log.append_as_leader(&same(), LeaderEpoch(0)).unwrap();
+    log.append_as_leader(&same(), LeaderEpoch(0)).unwrap();
+    log.append_as_leader(&transactional(9, 0, b"k", b"v"), LeaderEpoch(0)).unwrap();
+    log.append_as_leader(&transactional(9, 1, b"k", b"v"), LeaderEpoch(0)).unwrap();
+    log.append_as_leader(&abort(9), LeaderEpoch(0)).unwrap();
+    log.append_as_leader(&keyed(&[(b"a".to_vec(), None)], 5, Codec::None), LeaderEpoch(0)).unwrap();
     log.roll().unwrap();
-    log.append_as_leader(&mut same(), LeaderEpoch(0), 5).unwrap();
+    log.append_as_leader(&same(), LeaderEpoch(0)).unwrap();
     log.update_high_watermark(Offset(2));
     let checkpoint = compact_all(&mut log, None, 1_000, 1 << 20);
     assert_eq!(checkpoint, Offset(2));
@@ -316,8 +305,8 @@ fn a_log_can_be_cut_trimmed_or_closed_between_the_steps_of_a_swap() {
         let mut log = create(directory.path(), config());
         // Three closed segments, which become one. Only the first record goes.
         for (n, key) in (0..).zip(b"aabcdef") {
-            let mut batch = keyed(&[(vec![*key], Some(vec![1]))], n, Codec::None);
-            log.append_as_leader(&mut batch, LeaderEpoch(0), n).unwrap();
+            let batch = keyed(&[(vec![*key], Some(vec![1]))], n, Codec::None);
+            log.append_as_leader(&batch, LeaderEpoch(0)).unwrap();
             if n % 2 == 1 {
                 log.roll().unwrap();
             }
@@ -374,9 +363,8 @@ fn a_pass_whose_log_is_cut_or_begins_later_counts_for_nothing() {
         let mut log = create(directory.path(), config());
         for n in 0..40 {
             log.append_as_leader(
-                &mut keyed(&[(b"a".to_vec(), Some(vec![1; 100]))], n, Codec::None),
+                &keyed(&[(b"a".to_vec(), Some(vec![1; 100]))], n, Codec::None),
                 LeaderEpoch(0),
-                n,
             )
             .unwrap();
         }
@@ -407,12 +395,8 @@ fn a_damaged_segment_is_named_and_nothing_is_changed() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = create(directory.path(), config());
     for n in 0..40 {
-        log.append_as_leader(
-            &mut keyed(&[(b"a".to_vec(), Some(vec![1; 100]))], n, Codec::None),
-            LeaderEpoch(0),
-            n,
-        )
-        .unwrap();
+        log.append_as_leader(&keyed(&[(b"a".to_vec(), Some(vec![1; 100]))], n, Codec::None), LeaderEpoch(0))
+            .unwrap();
     }
     log.update_high_watermark(Offset(40));
     let mut files: Vec<_> = std::fs::read_dir(path(directory.path()))
@@ -440,19 +424,14 @@ fn a_map_that_is_too_small_needs_more_passes_and_loses_nothing() {
     for n in 0..300u32 {
         let key = (n % 50).to_be_bytes().to_vec();
         log.append_as_leader(
-            &mut keyed(&[(key, Some(n.to_be_bytes().to_vec()))], 5, Codec::None),
+            &keyed(&[(key, Some(n.to_be_bytes().to_vec()))], 5, Codec::None),
             LeaderEpoch(0),
-            5,
         )
         .unwrap();
     }
     log.roll().unwrap();
-    log.append_as_leader(
-        &mut keyed(&[(b"end".to_vec(), Some(b"x".to_vec()))], 5, Codec::None),
-        LeaderEpoch(0),
-        5,
-    )
-    .unwrap();
+    log.append_as_leader(&keyed(&[(b"end".to_vec(), Some(b"x".to_vec()))], 5, Codec::None), LeaderEpoch(0))
+        .unwrap();
     log.update_high_watermark(Offset(301));
     let mut checkpoint = None;
     let mut passes = 0;
@@ -475,9 +454,8 @@ fn a_pass_that_is_stopped_or_whose_topic_is_deleted_leaves_nothing() {
         let mut log = create(directory.path(), config());
         for n in 0..40 {
             log.append_as_leader(
-                &mut keyed(&[(b"a".to_vec(), Some(vec![1; 100]))], n, Codec::None),
+                &keyed(&[(b"a".to_vec(), Some(vec![1; 100]))], n, Codec::None),
                 LeaderEpoch(0),
-                n,
             )
             .unwrap();
         }
@@ -511,9 +489,8 @@ fn a_pass_leaves_the_next_log_of_the_same_name_alone() {
         let write = |log: &mut ottla_log::Log, count: i64| {
             for n in 0..count {
                 log.append_as_leader(
-                    &mut keyed(&[(b"a".to_vec(), Some(vec![1; 100]))], n, Codec::None),
+                    &keyed(&[(b"a".to_vec(), Some(vec![1; 100]))], n, Codec::None),
                     LeaderEpoch(0),
-                    n,
                 )
                 .unwrap();
             }

@@ -98,7 +98,7 @@ proptest! {
                     }).collect();
                     // Plain keys and those of transactions are different: their order at a reader is by marker, not by offset.
                     let codec = Codec::from_attributes(i16::from(codec)).unwrap();
-                    let info = log.append_as_leader(&mut keyed(&records, now_ms, codec), LeaderEpoch(0), now_ms).unwrap();
+                    let info = log.append_as_leader(&keyed(&records, now_ms, codec), LeaderEpoch(0)).unwrap();
                     for (offset, (key, value)) in (info.first_offset.0..).zip(records) {
                         match &value {
                             Some(value) => drop(expected.insert(key.clone(), value.clone())),
@@ -117,9 +117,9 @@ proptest! {
                         let (key, mut value) = (vec![b't', producer, key], vec![b't', producer]);
                         value.extend(format!("{counter}").into_bytes());
                         let sequence = &mut sequences[usize::from(producer)];
-                        let mut batch = transactional(i64::from(producer), *sequence, &key, &value);
+                        let batch = transactional(i64::from(producer), *sequence, &key, &value);
                         *sequence += 1;
-                        let info = log.append_as_leader(&mut batch, LeaderEpoch(0), now_ms).unwrap();
+                        let info = log.append_as_leader(&batch, LeaderEpoch(0)).unwrap();
                         all.insert(info.first_offset.0, (key.clone(), Some(value.clone())));
                         written.push((key, value));
                     }
@@ -145,8 +145,8 @@ proptest! {
             for producer in ended {
                 let Some((aborted, written)) = open_transactions.remove(&producer) else { continue };
                 let id = i64::from(producer);
-                let mut marker = if aborted { abort(id) } else { commit(id) };
-                log.append_as_leader(&mut marker, LeaderEpoch(0), now_ms).unwrap();
+                let marker = if aborted { abort(id) } else { commit(id) };
+                log.append_as_leader(&marker, LeaderEpoch(0)).unwrap();
                 if !aborted {
                     expected.extend(written);
                 }
@@ -173,8 +173,8 @@ proptest! {
         }
         // I55: the next sequence of each producer is still known.
         for (producer, sequence) in sequences.iter().enumerate().filter(|(_, sequence)| **sequence > 0) {
-            let mut again = transactional(i64::try_from(producer).unwrap(), sequence - 1, b"x", b"y");
-            let told = log.append_as_leader(&mut again, LeaderEpoch(0), now_ms);
+            let again = transactional(i64::try_from(producer).unwrap(), sequence - 1, b"x", b"y");
+            let told = log.append_as_leader(&again, LeaderEpoch(0));
             if open_transactions.keys().any(|open| usize::from(*open) == producer) {
                 prop_assert!(told.unwrap().is_duplicate);
             } else {

@@ -53,9 +53,9 @@ fn tiny_segments_do_not_multiply_what_a_client_sends() {
         let mut log = create(directory.path(), LogConfig { segment_index_bytes: 10 << 20, ..config.clone() });
         let mut sent = 0;
         let mut send = |log: &mut Log, producer_id, timestamp| {
-            let mut batch = batch(producer_id, 0, timestamp);
+            let batch = batch(producer_id, 0, timestamp);
             sent += batch.len() as u64;
-            log.append_as_leader(&mut batch, LeaderEpoch(0), timestamp).unwrap();
+            log.append_as_leader(&batch, LeaderEpoch(0)).unwrap();
         };
         for producer_id in 0..PRODUCERS {
             send(&mut log, producer_id, 0);
@@ -83,7 +83,7 @@ fn no_producer_is_forgotten_with_the_segments_that_are_deleted() {
         let directory = in_memory();
         let mut log = create(directory.path(), config.clone());
         for producer_id in 0..PRODUCERS {
-            log.append_as_leader(&mut batch(producer_id, 7, 5), LeaderEpoch(0), 5).unwrap();
+            log.append_as_leader(&batch(producer_id, 7, 5), LeaderEpoch(0)).unwrap();
             if producer_id == flushed {
                 log.flush().unwrap();
             }
@@ -99,7 +99,7 @@ fn no_producer_is_forgotten_with_the_segments_that_are_deleted() {
         let mut log = Log::open(&path(directory.path()), config.clone(), options).unwrap().0;
         assert_eq!(log.producers().len(), 400, "{deleted} deleted, {flushed} flushed");
         for producer_id in 0..PRODUCERS {
-            let repeated = log.append_as_leader(&mut batch(producer_id, 7, 5), LeaderEpoch(0), 5).unwrap();
+            let repeated = log.append_as_leader(&batch(producer_id, 7, 5), LeaderEpoch(0)).unwrap();
             assert!(repeated.is_duplicate, "{producer_id}: {deleted} deleted, {flushed} flushed");
         }
     }
@@ -113,7 +113,7 @@ fn closed_segments_ask_for_a_flush() {
     let append = |log: &mut Log| {
         let mut large = BatchBuilder::new(BatchOptions::default());
         large.add(5, None, Some(&vec![0; 600_000]), &[]).unwrap();
-        log.append_as_leader(&mut BytesMut::from(&large.finish().unwrap()[..]), LeaderEpoch(0), 5).unwrap();
+        log.append_as_leader(&BytesMut::from(&large.finish().unwrap()[..]), LeaderEpoch(0)).unwrap();
     };
     append(&mut log);
     append(&mut log);

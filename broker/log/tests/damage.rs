@@ -23,10 +23,10 @@ fn filled(root: &std::path::Path) -> Vec<(i64, Vec<u8>, Option<Vec<u8>>)> {
 fn filled_with(root: &std::path::Path, config: LogConfig) -> Vec<(i64, Vec<u8>, Option<Vec<u8>>)> {
     let mut log = create(root, config);
     for n in 0..12 {
-        log.append_as_leader(&mut transactional(9, n, b"k", b"v"), LeaderEpoch(n / 4), 5).unwrap();
+        log.append_as_leader(&transactional(9, n, b"k", b"v"), LeaderEpoch(n / 4)).unwrap();
     }
-    log.append_as_leader(&mut abort(9), LeaderEpoch(3), 5).unwrap();
-    log.append_as_leader(&mut plain(2, 9), LeaderEpoch(3), 9).unwrap();
+    log.append_as_leader(&abort(9), LeaderEpoch(3)).unwrap();
+    log.append_as_leader(&plain(2, 9), LeaderEpoch(3)).unwrap();
     let all = pairs(&log);
     log.close().unwrap();
     all
@@ -38,7 +38,7 @@ fn damage_before_the_recovery_point_is_said_and_nothing_is_changed() {
     let root = tempfile::tempdir().unwrap();
     let mut log = create(root.path(), LogConfig::default());
     for n in 0..10 {
-        log.append_as_leader(&mut plain(1, n), LeaderEpoch(0), n).unwrap();
+        log.append_as_leader(&plain(1, n), LeaderEpoch(0)).unwrap();
     }
     drop(log);
     let data = path(root.path()).join("00000000000000000000.log");
@@ -115,7 +115,7 @@ fn a_missing_data_file_is_said_and_nothing_is_changed() {
         );
         let kept: Vec<_> = all.iter().filter(|record| record.0 < *base).cloned().collect();
         assert_eq!(pairs(&log), kept);
-        log.append_as_leader(&mut plain(1, 50), LeaderEpoch(9), 50).unwrap();
+        log.append_as_leader(&plain(1, 50), LeaderEpoch(9)).unwrap();
         log.close().unwrap();
         let options = OpenOptions { clean_shutdown, keeps_damage: true, ..OpenOptions::default() };
         let log = Log::open(&path(root.path()), small(), options).unwrap().0;
@@ -179,8 +179,8 @@ fn lost_transaction_indexes_are_built_again() {
             let root = tempfile::tempdir().unwrap();
             let mut log = create(root.path(), config.clone());
             for sequence in 0..10 {
-                log.append_as_leader(&mut transactional(9, sequence, b"k", b"v"), LeaderEpoch(0), 5).unwrap();
-                log.append_as_leader(&mut abort(9), LeaderEpoch(0), 5).unwrap();
+                log.append_as_leader(&transactional(9, sequence, b"k", b"v"), LeaderEpoch(0)).unwrap();
+                log.append_as_leader(&abort(9), LeaderEpoch(0)).unwrap();
             }
             let options =
                 OpenOptions { recovery_point: log.end_offset(), clean_shutdown, ..OpenOptions::default() };
@@ -241,13 +241,13 @@ fn files_that_were_removed_on_purpose_are_not_missing() {
     let truncation: Change = |mut log, _| {
         log.truncate_to(Offset(5)).unwrap();
         for _ in 0..20 {
-            log.append_as_leader(&mut plain(2, 50), LeaderEpoch(9), 50).unwrap();
+            log.append_as_leader(&plain(2, 50), LeaderEpoch(9)).unwrap();
         }
     };
     let new_start: Change = |mut log, _| {
         log.truncate_fully_and_start_at(Offset(1_000)).unwrap();
         for _ in 0..20 {
-            log.append_as_leader(&mut plain(2, 50), LeaderEpoch(9), 50).unwrap();
+            log.append_as_leader(&plain(2, 50), LeaderEpoch(9)).unwrap();
         }
     };
     let compaction: Change = |mut log, _| {
@@ -349,7 +349,7 @@ proptest! {
         let end = log.end_offset();
         let mut next = BytesMut::from(&plain(1, 50)[..]);
         set_base_offset(&mut next, end.0);
-        prop_assert_eq!(log.append_as_leader(&mut next, LeaderEpoch(9), 50).unwrap().first_offset, end);
+        prop_assert_eq!(log.append_as_leader(&next, LeaderEpoch(9)).unwrap().first_offset, end);
         let _ = log.segments().find_time(TimeQuery::AtOrAfter(3));
         let _ = log.segments().find_time(TimeQuery::Newest);
         let _ = log.segments().aborted_transactions(Offset(0), end);

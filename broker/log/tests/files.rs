@@ -37,7 +37,7 @@ fn segments_roll_by_the_time_of_their_records() {
     let mut log = create(directory.path(), LogConfig { segment_ms: 1_000, ..LogConfig::default() });
     for timestamp in [0, 1_000, 500, 1_001, 1_500, 2_002] {
         // The clock is far ahead of the records.
-        log.append_as_leader(&mut plain(1, timestamp), LeaderEpoch(0), 900_000).unwrap();
+        log.append_as_leader(&plain(1, timestamp), LeaderEpoch(0)).unwrap();
     }
     assert_eq!(bases(directory.path()), [0, 3, 5]);
 }
@@ -49,10 +49,10 @@ fn jitter_lets_segments_of_different_logs_roll_at_different_times() {
     let ages = (0..20).map(|partition| {
         let path = directory.path().join(format!("topic-{partition}"));
         let mut log = Log::create(&path, Uuid::nil(), config.clone(), 0).unwrap();
-        log.append_as_leader(&mut plain(1, 0), LeaderEpoch(0), 0).unwrap();
+        log.append_as_leader(&plain(1, 0), LeaderEpoch(0)).unwrap();
         (1..=1_001)
             .find(|timestamp| {
-                log.append_as_leader(&mut plain(1, *timestamp), LeaderEpoch(0), 0).unwrap();
+                log.append_as_leader(&plain(1, *timestamp), LeaderEpoch(0)).unwrap();
                 path.join(format!("{timestamp:020}.log")).exists()
             })
             .unwrap()
@@ -71,7 +71,7 @@ fn a_time_stamp_in_the_future_does_not_hold_a_segment_for_ever() {
     )
     .unwrap();
     for _ in 0..40 {
-        log.append_as_leader(&mut plain(1, now_ms + 1_000_000_000), LeaderEpoch(0), now_ms).unwrap();
+        log.append_as_leader(&plain(1, now_ms + 1_000_000_000), LeaderEpoch(0)).unwrap();
     }
     assert!(log.delete_old_segments(now_ms, Offset(40)).unwrap().is_empty());
     assert!(!log.delete_old_segments(now_ms + 60_000, Offset(40)).unwrap().is_empty());
@@ -85,7 +85,7 @@ fn old_files_have_names_that_no_later_log_has() {
     let renamed = [0, 1].map(|_| {
         let mut log = create(root.path(), LogConfig { retention_bytes: 1, ..config() });
         for _ in 0..40 {
-            log.append_as_leader(&mut plain(1, 5), LeaderEpoch(0), 5).unwrap();
+            log.append_as_leader(&plain(1, 5), LeaderEpoch(0)).unwrap();
         }
         log.update_high_watermark(Offset(40));
         let renamed = log.delete_old_segments(10, Offset(40)).unwrap();
@@ -99,7 +99,7 @@ fn old_files_have_names_that_no_later_log_has() {
 fn a_log_is_made_only_where_nothing_is() {
     let root = tempfile::tempdir().unwrap();
     let mut log = create(root.path(), config());
-    log.append_as_leader(&mut plain(1, 5), LeaderEpoch(0), 5).unwrap();
+    log.append_as_leader(&plain(1, 5), LeaderEpoch(0)).unwrap();
     log.close().unwrap();
     Log::create(&path(root.path()), Uuid::from_u128(8), config(), 0).unwrap_err();
     assert_eq!(directory::read_topic_id(&path(root.path())).unwrap(), Some(Uuid::from_u128(7)));
@@ -111,7 +111,7 @@ fn deleted_files_are_renamed_and_readers_go_on() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = create(directory.path(), LogConfig { retention_bytes: 1, ..config() });
     for _ in 0..40 {
-        log.append_as_leader(&mut plain(1, 5), LeaderEpoch(0), 5).unwrap();
+        log.append_as_leader(&plain(1, 5), LeaderEpoch(0)).unwrap();
     }
     log.update_high_watermark(Offset(40));
     let slice = log.read(Offset(0), 1_000, Offset(40), true).unwrap();
@@ -128,7 +128,7 @@ fn segments_below_the_log_start_go_whatever_the_policy() {
     let mut log =
         create(directory.path(), LogConfig { deletes: false, compacts: true, retention_ms: 1, ..config() });
     for _ in 0..60 {
-        log.append_as_leader(&mut plain(1, 5), LeaderEpoch(0), 5).unwrap();
+        log.append_as_leader(&plain(1, 5), LeaderEpoch(0)).unwrap();
     }
     assert!(log.delete_old_segments(1 << 40, Offset(60)).unwrap().is_empty());
     log.increment_log_start_offset(Offset(40)).unwrap();
@@ -142,15 +142,15 @@ fn a_flush_speaks_for_what_was_there_when_it_began() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = create(directory.path(), config());
     for _ in 0..30 {
-        log.append_as_leader(&mut plain(1, 5), LeaderEpoch(0), 5).unwrap();
+        log.append_as_leader(&plain(1, 5), LeaderEpoch(0)).unwrap();
     }
     let mut ticket = log.begin_flush().unwrap();
-    log.append_as_leader(&mut plain(1, 5), LeaderEpoch(0), 5).unwrap();
+    log.append_as_leader(&plain(1, 5), LeaderEpoch(0)).unwrap();
     ticket.sync().unwrap();
     assert_eq!(log.finish_flush(ticket).unwrap(), Offset(30));
     let mut ticket = log.begin_flush().unwrap();
     log.truncate_to(Offset(29)).unwrap();
-    log.append_as_leader(&mut plain(5, 5), LeaderEpoch(0), 5).unwrap();
+    log.append_as_leader(&plain(5, 5), LeaderEpoch(0)).unwrap();
     ticket.sync().unwrap();
     assert_eq!(log.finish_flush(ticket).unwrap(), Offset(29), "what came behind the cut is not synced");
     let never_synced = log.begin_flush().unwrap();
@@ -213,7 +213,7 @@ fn a_copy_takes_the_place_of_the_original() {
     let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let mut original = create(one.path(), config());
     for n in 0..60 {
-        original.append_as_leader(&mut plain(1, n), LeaderEpoch(i32::try_from(n / 20).unwrap()), n).unwrap();
+        original.append_as_leader(&plain(1, n), LeaderEpoch(i32::try_from(n / 20).unwrap())).unwrap();
     }
     original.increment_log_start_offset(Offset(7)).unwrap();
     let name = directory::future_directory_name("t", 0);
@@ -236,9 +236,9 @@ fn a_copy_takes_the_place_of_the_original() {
     let gone = original.rename_for_deletion().unwrap();
     assert!(gone.exists() && !path(one.path()).exists());
     assert_eq!(slice.to_bytes().unwrap().len(), slice.length);
-    copy.append_as_leader(&mut plain(1, 99), LeaderEpoch(3), 99).unwrap();
+    copy.append_as_leader(&plain(1, 99), LeaderEpoch(3)).unwrap();
     copy.roll().unwrap();
-    copy.append_as_leader(&mut plain(1, 99), LeaderEpoch(4), 99).unwrap();
+    copy.append_as_leader(&plain(1, 99), LeaderEpoch(4)).unwrap();
     let (before, epochs) = (pairs(&copy), copy.end_offset_for_epoch(LeaderEpoch(1)));
     copy.close().unwrap();
     let options = OpenOptions { log_start_offset: Offset(7), ..Default::default() };

@@ -104,7 +104,7 @@ fn idle_partitions_take_little_memory_and_no_file_handle() {
     let files_before = open_files();
     let twelve = |log: &mut Log| {
         for timestamp in 0..12 {
-            log.append_as_leader(&mut plain(1, timestamp), LeaderEpoch(0), timestamp).unwrap();
+            log.append_as_leader(&plain(1, timestamp), LeaderEpoch(0)).unwrap();
         }
     };
 
@@ -121,10 +121,7 @@ fn idle_partitions_take_little_memory_and_no_file_handle() {
     for log in &mut logs {
         assert_eq!(log.read(Offset(0), 500, Offset(12), true).unwrap().position, 0);
         log.begin_leader_epoch(LeaderEpoch(1), Offset(12));
-        assert_eq!(
-            log.append_as_leader(&mut plain(1, 12), LeaderEpoch(1), 12).unwrap().first_offset,
-            Offset(12)
-        );
+        assert_eq!(log.append_as_leader(&plain(1, 12), LeaderEpoch(1)).unwrap().first_offset, Offset(12));
         assert_eq!(log.segments().find_time(TimeQuery::AtOrAfter(12)).unwrap().unwrap().offset, Offset(12));
     }
     assert!(open_files() >= files_before + PARTITIONS, "those that are written to have theirs open");
@@ -155,8 +152,8 @@ fn idle_partitions_take_little_memory_and_no_file_handle() {
     // --- a producer ---
     let produced = Logs::on_disk(1 << 20, |log| {
         for sequence in 0..12 {
-            let mut batch = common::idempotent(7, sequence);
-            log.append_as_leader(&mut batch, LeaderEpoch(0), 1).unwrap();
+            let batch = common::idempotent(7, sequence);
+            log.append_as_leader(&batch, LeaderEpoch(0)).unwrap();
         }
     });
     let (logs, with_producer) = produced.opened();

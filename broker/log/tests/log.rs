@@ -43,7 +43,7 @@ fn open(path: &Path, options: OpenOptions) -> Log {
 fn truncating_at_the_end_forgets_an_epoch_without_records() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = create(directory.path());
-    log.append_as_leader(&mut batch(&[b"a", b"b"], 1, None), LeaderEpoch(0), 1).unwrap();
+    log.append_as_leader(&batch(&[b"a", b"b"], 1, None), LeaderEpoch(0)).unwrap();
     log.begin_leader_epoch(LeaderEpoch(3), Offset(2));
     assert_eq!(log.latest_epoch(), Some(LeaderEpoch(3)));
     log.truncate_to(Offset(2)).unwrap();
@@ -115,7 +115,7 @@ proptest! {
             match step {
                 Step::Append(records) => {
                     let slices: Vec<&[u8]> = records.iter().map(Vec::as_slice).collect();
-                    let info = log.append_as_leader(&mut batch(&slices, 1_000, None), LeaderEpoch(epoch), 1_000).unwrap();
+                    let info = log.append_as_leader(&batch(&slices, 1_000, None), LeaderEpoch(epoch)).unwrap();
                     model.push((info.first_offset.0, records));
                 }
                 Step::Truncate(share) => {
@@ -164,7 +164,7 @@ fn a_read_ends_between_batches_and_before_its_limit() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = create(directory.path());
     for _ in 0..20 {
-        log.append_as_leader(&mut batch(&[b"aaaa", b"bbbb"], 5, None), LeaderEpoch(0), 5).unwrap();
+        log.append_as_leader(&batch(&[b"aaaa", b"bbbb"], 5, None), LeaderEpoch(0)).unwrap();
     }
     let one = log.read(Offset(0), 1, Offset(40), true).unwrap();
     assert_eq!(one.next_offset_max, Offset(2));
@@ -185,8 +185,8 @@ fn caches_are_made_anew() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = create(directory.path());
     for n in 0..60 {
-        let mut records = batch(&[b"some value of some length"], n, Some((9, i32::try_from(n).unwrap())));
-        log.append_as_leader(&mut records, LeaderEpoch(i32::try_from(n / 20).unwrap()), n).unwrap();
+        let records = batch(&[b"some value of some length"], n, Some((9, i32::try_from(n).unwrap())));
+        log.append_as_leader(&records, LeaderEpoch(i32::try_from(n / 20).unwrap())).unwrap();
     }
     let expected = values(&log, 0, 700);
     let epochs: Vec<_> = (0..4).map(|epoch| log.end_offset_for_epoch(LeaderEpoch(epoch))).collect();
@@ -213,8 +213,7 @@ fn caches_are_made_anew() {
                 epochs,
                 "without {cache}"
             );
-            let again =
-                log.append_as_leader(&mut batch(&[b"x"], 59, Some((9, 59))), LeaderEpoch(5), 59).unwrap();
+            let again = log.append_as_leader(&batch(&[b"x"], 59, Some((9, 59))), LeaderEpoch(5)).unwrap();
             assert!(again.is_duplicate, "without {cache}");
             log.close().unwrap();
         }
@@ -227,7 +226,7 @@ fn every_flipped_byte_is_noticed() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = create(directory.path());
     for n in 0..4u8 {
-        log.append_as_leader(&mut batch(&[&[n; 20]], 5, None), LeaderEpoch(0), 5).unwrap();
+        log.append_as_leader(&batch(&[&[n; 20]], 5, None), LeaderEpoch(0)).unwrap();
     }
     let expected = values(&log, 0, 10_000);
     drop(log);
@@ -259,8 +258,7 @@ fn times_are_found_inside_batches() {
         for k in 0..3 {
             builder.add(n * 100 + k * 10, None, Some(&[0; 50]), &[]).unwrap();
         }
-        log.append_as_leader(&mut BytesMut::from(&builder.finish().unwrap()[..]), LeaderEpoch(0), n * 100)
-            .unwrap();
+        log.append_as_leader(&BytesMut::from(&builder.finish().unwrap()[..]), LeaderEpoch(0)).unwrap();
     }
     let at = |timestamp| {
         log.segments()
@@ -289,7 +287,7 @@ fn retention_takes_whole_segments_oldest_first_and_below_the_high_watermark() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = create(directory.path());
     for n in 0..100 {
-        log.append_as_leader(&mut batch(&[&[0; 100]], n, None), LeaderEpoch(0), n).unwrap();
+        log.append_as_leader(&batch(&[&[0; 100]], n, None), LeaderEpoch(0)).unwrap();
     }
     log.set_config(LogConfig { retention_bytes: 5_000, retention_ms: -1, ..config() });
     assert!(log.delete_old_segments(1_000, Offset(5)).unwrap().is_empty());
@@ -309,7 +307,7 @@ fn retention_takes_whole_segments_oldest_first_and_below_the_high_watermark() {
 fn a_flush_counts_for_the_log_that_it_was_begun_with() {
     let (first, second) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let mut old = create(first.path());
-    old.append_as_leader(&mut batch(&[b"x"], 0, None), LeaderEpoch(0), 0).unwrap();
+    old.append_as_leader(&batch(&[b"x"], 0, None), LeaderEpoch(0)).unwrap();
     let mut ticket = old.begin_flush().unwrap();
     old.rename_for_deletion().unwrap();
     assert!(ticket.sync().is_err(), "its directory has another name");
@@ -329,7 +327,7 @@ fn batches_of_every_size_get_their_offsets_and_epoch() {
     let appends: [&[usize]; 4] = [&[10], &[100_000], &[10, 100_000], &[100_000, 10]];
     for sizes in appends {
         let records: Vec<u8> = sizes.iter().flat_map(of_size).collect();
-        log.append_as_leader(&records, LeaderEpoch(3), 0).unwrap();
+        log.append_as_leader(&records, LeaderEpoch(3)).unwrap();
     }
     let stored = std::fs::read(path.join("00000000000000000000.log")).unwrap();
     let expected = appends.concat().into_iter().zip(0..).flat_map(|(bytes, offset)| {

@@ -14,11 +14,10 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 fn a_flush_that_can_open_no_file_can_be_tried_again() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = create(directory.path(), LogConfig::default());
-    log.append_as_leader(&mut plain(1, 5), LeaderEpoch(0), 5).unwrap();
+    log.append_as_leader(&plain(1, 5), LeaderEpoch(0)).unwrap();
     let usual = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: Some(0), ..usual }).unwrap();
-    let appended: Vec<_> =
-        (1..5).map(|_| log.append_as_leader(&mut plain(1, 5), LeaderEpoch(0), 5)).collect();
+    let appended: Vec<_> = (1..5).map(|_| log.append_as_leader(&plain(1, 5), LeaderEpoch(0))).collect();
     let flushed = log.flush();
     setrlimit(Resource::Nofile, usual).unwrap();
     let offsets: Vec<_> = appended.into_iter().map(|info| info.unwrap().first_offset).collect();

@@ -16,7 +16,7 @@ fn config() -> LogConfig {
 fn filled(root: &std::path::Path, batches: i64) -> Log {
     let mut log = create(root, config());
     for n in 0..batches {
-        log.append_as_leader(&mut plain(1, n), LeaderEpoch(0), n).unwrap();
+        log.append_as_leader(&plain(1, n), LeaderEpoch(0)).unwrap();
     }
     log
 }
@@ -43,10 +43,10 @@ fn files(root: &std::path::Path, extension: &str) -> Vec<std::path::PathBuf> {
 fn aborted_transactions_survive_a_crash_behind_a_later_snapshot() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = create(directory.path(), config());
-    log.append_as_leader(&mut transactional(9, 0, b"k", b"v"), LeaderEpoch(0), 5).unwrap();
-    log.append_as_leader(&mut abort(9), LeaderEpoch(0), 5).unwrap();
+    log.append_as_leader(&transactional(9, 0, b"k", b"v"), LeaderEpoch(0)).unwrap();
+    log.append_as_leader(&abort(9), LeaderEpoch(0)).unwrap();
     log.roll().unwrap();
-    log.append_as_leader(&mut plain(1, 6), LeaderEpoch(0), 6).unwrap();
+    log.append_as_leader(&plain(1, 6), LeaderEpoch(0)).unwrap();
     let before = log.segments().aborted_transactions(Offset(0), Offset(3)).unwrap();
     assert_eq!(before.len(), 1);
     drop(log);
@@ -59,8 +59,8 @@ fn aborted_transactions_survive_a_crash_behind_a_later_snapshot() {
 fn an_abort_notes_the_last_stable_offset_behind_it() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = create(directory.path(), config());
-    log.append_as_leader(&mut transactional(9, 0, b"k", b"v"), LeaderEpoch(0), 5).unwrap();
-    log.append_as_leader(&mut abort(9), LeaderEpoch(0), 5).unwrap();
+    log.append_as_leader(&transactional(9, 0, b"k", b"v"), LeaderEpoch(0)).unwrap();
+    log.append_as_leader(&abort(9), LeaderEpoch(0)).unwrap();
     assert_eq!(
         log.segments().aborted_transactions(Offset(0), Offset(2)).unwrap()[0].last_stable_offset,
         Offset(2)
@@ -72,9 +72,9 @@ fn a_stale_epoch_file_is_completed_after_a_crash() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = create(directory.path(), config());
     let file = path(directory.path()).join("leader-epoch-checkpoint");
-    log.append_as_leader(&mut plain(1, 1), LeaderEpoch(1), 1).unwrap();
+    log.append_as_leader(&plain(1, 1), LeaderEpoch(1)).unwrap();
     let old = std::fs::read(&file).unwrap();
-    log.append_as_leader(&mut plain(1, 1), LeaderEpoch(2), 1).unwrap();
+    log.append_as_leader(&plain(1, 1), LeaderEpoch(2)).unwrap();
     let expected = log.end_offset_for_epoch(LeaderEpoch(1));
     drop(log);
     std::fs::write(&file, old).unwrap();
@@ -129,7 +129,7 @@ fn an_index_does_not_get_an_entry_for_each_of_very_many_small_batches() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = create(directory.path(), LogConfig { index_interval_bytes: 0, ..LogConfig::default() });
     for n in 0..5_000 {
-        log.append_as_leader(&mut plain(1, n), LeaderEpoch(0), n).unwrap();
+        log.append_as_leader(&plain(1, n), LeaderEpoch(0)).unwrap();
     }
     log.close().unwrap();
     let entries = std::fs::read(&files(directory.path(), "index")[0]).unwrap().len() / 8;
@@ -180,8 +180,8 @@ fn idle_producers_are_forgotten() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = create(directory.path(), config());
     for id in 0..100 {
-        log.append_as_leader(&mut transactional(id, 0, b"k", b"v"), LeaderEpoch(0), 5).unwrap();
-        log.append_as_leader(&mut abort(id), LeaderEpoch(0), 5).unwrap();
+        log.append_as_leader(&transactional(id, 0, b"k", b"v"), LeaderEpoch(0)).unwrap();
+        log.append_as_leader(&abort(id), LeaderEpoch(0)).unwrap();
     }
     let day_ms = log.config().producer_id_expiration_ms;
     for (now_ms, known) in [(5, 100), (5 + day_ms, 100), (6 + day_ms, 0)] {
@@ -200,17 +200,17 @@ fn a_producer_that_writes_is_known_whatever_timestamps_its_records_have() {
     let mut log = create(directory.path(), settings());
     let mut now_ms = NOW_MS;
     for sequence in 0..50 {
-        log.append_as_leader(&mut idempotent(9, sequence), LeaderEpoch(0), now_ms).unwrap();
+        log.append_as_leader(&idempotent(9, sequence), LeaderEpoch(0)).unwrap();
         now_ms += hour_ms;
         log.delete_old_segments(now_ms, Offset(0)).unwrap();
-        let again = log.append_as_leader(&mut idempotent(9, sequence), LeaderEpoch(0), now_ms).unwrap();
+        let again = log.append_as_leader(&idempotent(9, sequence), LeaderEpoch(0)).unwrap();
         assert!(again.is_duplicate, "record {sequence}");
     }
     log.close().unwrap();
     let mut log = open(directory.path(), clean(50));
     // It may have written a moment before the stop.
     log.delete_old_segments(now_ms, Offset(0)).unwrap();
-    assert!(log.append_as_leader(&mut idempotent(9, 49), LeaderEpoch(0), now_ms).unwrap().is_duplicate);
+    assert!(log.append_as_leader(&idempotent(9, 49), LeaderEpoch(0)).unwrap().is_duplicate);
 }
 
 /// Without producers there is nothing to learn from the batches. Seen by damage in an old segment: nobody notices.
@@ -265,7 +265,7 @@ fn gaps_that_compaction_left_on_the_leader_are_no_holes() {
     let mut log = open(directory.path(), OpenOptions::default());
     assert_eq!(offsets(&log), expected);
     log.truncate_to(Offset(3_000_000_400)).unwrap();
-    log.append_as_leader(&mut plain(1, 5), LeaderEpoch(1), 5).unwrap();
+    log.append_as_leader(&plain(1, 5), LeaderEpoch(1)).unwrap();
     let left = offsets(&log);
     drop(log);
     assert_eq!(offsets(&open(directory.path(), OpenOptions::default())), left);
@@ -277,12 +277,12 @@ fn a_flipped_byte_in_any_cache_changes_nothing_after_a_crash() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = create(directory.path(), config());
     for n in 0..30 {
-        log.append_as_leader(&mut transactional(9, n, b"k", b"v"), LeaderEpoch(n / 10), 5).unwrap();
+        log.append_as_leader(&transactional(9, n, b"k", b"v"), LeaderEpoch(n / 10)).unwrap();
     }
-    log.append_as_leader(&mut abort(9), LeaderEpoch(3), 5).unwrap();
-    log.append_as_leader(&mut plain(1, 9), LeaderEpoch(3), 9).unwrap();
+    log.append_as_leader(&abort(9), LeaderEpoch(3)).unwrap();
+    log.append_as_leader(&plain(1, 9), LeaderEpoch(3)).unwrap();
     log.roll().unwrap();
-    log.append_as_leader(&mut plain(1, 11), LeaderEpoch(3), 11).unwrap();
+    log.append_as_leader(&plain(1, 11), LeaderEpoch(3)).unwrap();
     let observe = |log: &Log| {
         let aborted = log.segments().aborted_transactions(Offset(0), Offset(40)).unwrap();
         let times: Vec<_> =
@@ -319,20 +319,20 @@ fn a_flipped_byte_in_any_cache_changes_nothing_after_a_crash() {
 fn a_sequence_of_an_ended_transaction_is_no_repetition_wherever_the_state_comes_from() {
     let directory = tempfile::tempdir().unwrap();
     let is_refused = |log: &mut Log| {
-        let reused = log.append_as_leader(&mut transactional(9, 0, b"k", b"another"), LeaderEpoch(0), 5);
+        let reused = log.append_as_leader(&transactional(9, 0, b"k", b"another"), LeaderEpoch(0));
         matches!(reused, Err(ottla_log::LogError::OutOfOrderSequence { .. }))
     };
     let mut log = create(directory.path(), config());
-    log.append_as_leader(&mut transactional(9, 0, b"k", b"v"), LeaderEpoch(0), 5).unwrap();
-    let repeated = log.append_as_leader(&mut transactional(9, 0, b"k", b"v"), LeaderEpoch(0), 5).unwrap();
+    log.append_as_leader(&transactional(9, 0, b"k", b"v"), LeaderEpoch(0)).unwrap();
+    let repeated = log.append_as_leader(&transactional(9, 0, b"k", b"v"), LeaderEpoch(0)).unwrap();
     assert!(repeated.is_duplicate, "its transaction is open");
-    log.append_as_leader(&mut abort(9), LeaderEpoch(0), 5).unwrap();
+    log.append_as_leader(&abort(9), LeaderEpoch(0)).unwrap();
     assert!(is_refused(&mut log));
     log.close().unwrap();
     let mut log = open(directory.path(), clean(i64::MAX));
     assert!(is_refused(&mut log), "from a snapshot");
 
-    log.append_as_leader(&mut transactional(9, 1, b"k", b"next"), LeaderEpoch(0), 5).unwrap();
+    log.append_as_leader(&transactional(9, 1, b"k", b"next"), LeaderEpoch(0)).unwrap();
     assert!(is_refused(&mut log), "with the next transaction open");
     log.truncate_to(Offset(2)).unwrap();
     assert!(is_refused(&mut log), "after a cut");
@@ -344,7 +344,7 @@ fn a_sequence_of_an_ended_transaction_is_no_repetition_wherever_the_state_comes_
     assert!(is_refused(&mut follower), "on a follower that comes to lead");
 
     log.truncate_to(Offset(1)).unwrap();
-    let repeated = log.append_as_leader(&mut transactional(9, 0, b"k", b"v"), LeaderEpoch(0), 5).unwrap();
+    let repeated = log.append_as_leader(&transactional(9, 0, b"k", b"v"), LeaderEpoch(0)).unwrap();
     assert!(repeated.is_duplicate, "the marker was cut: its transaction is open again");
 }
 
@@ -353,20 +353,19 @@ fn a_sequence_of_an_ended_transaction_is_no_repetition_wherever_the_state_comes_
 fn every_batch_in_flight_is_known_after_a_restart() {
     const PRODUCER: i64 = 9;
     let repeated = |log: &mut Log, sequence| {
-        let info = log.append_as_leader(&mut idempotent(PRODUCER, sequence), LeaderEpoch(0), 5).unwrap();
+        let info = log.append_as_leader(&idempotent(PRODUCER, sequence), LeaderEpoch(0)).unwrap();
         (info.is_duplicate, info.first_offset)
     };
     for (rolls, is_clean) in [(false, true), (true, true), (true, false)] {
         let directory = tempfile::tempdir().unwrap();
         let mut log = create(directory.path(), config());
         for sequence in 0..7 {
-            log.append_as_leader(&mut idempotent(PRODUCER, sequence), LeaderEpoch(0), 5).unwrap();
-            log.append_as_leader(&mut idempotent(PRODUCER + 1 + i64::from(sequence), 0), LeaderEpoch(0), 5)
-                .unwrap();
+            log.append_as_leader(&idempotent(PRODUCER, sequence), LeaderEpoch(0)).unwrap();
+            log.append_as_leader(&idempotent(PRODUCER + 1 + i64::from(sequence), 0), LeaderEpoch(0)).unwrap();
         }
         if rolls {
             log.roll().unwrap();
-            log.append_as_leader(&mut plain(1, 5), LeaderEpoch(0), 5).unwrap();
+            log.append_as_leader(&plain(1, 5), LeaderEpoch(0)).unwrap();
         }
         let end = log.end_offset();
         let options = if is_clean {
@@ -394,13 +393,13 @@ fn every_batch_in_flight_is_known_after_a_restart() {
 fn a_transaction_whose_marker_was_deleted_stays_ended_after_a_crash() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = create(directory.path(), config());
-    log.append_as_leader(&mut transactional(9, 0, b"k", b"v"), LeaderEpoch(0), 5).unwrap();
+    log.append_as_leader(&transactional(9, 0, b"k", b"v"), LeaderEpoch(0)).unwrap();
     log.roll().unwrap();
     let older = files(directory.path(), "snapshot").remove(0);
     let with_open_transaction = std::fs::read(&older).unwrap();
-    log.append_as_leader(&mut abort(9), LeaderEpoch(0), 5).unwrap();
+    log.append_as_leader(&abort(9), LeaderEpoch(0)).unwrap();
     log.roll().unwrap();
-    log.append_as_leader(&mut plain(1, 6), LeaderEpoch(0), 6).unwrap();
+    log.append_as_leader(&plain(1, 6), LeaderEpoch(0)).unwrap();
     log.increment_log_start_offset(Offset(2)).unwrap();
     assert!(!log.delete_old_segments(6, Offset(3)).unwrap().is_empty());
     drop(log);
@@ -416,7 +415,7 @@ fn a_transaction_whose_marker_was_deleted_stays_ended_after_a_crash() {
 fn a_follower_takes_a_batch_that_is_larger_than_its_segments() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = create(directory.path(), LogConfig { segment_bytes: 100, ..config() });
-    assert!(log.append_as_leader(&mut plain(50, 5), LeaderEpoch(0), 5).is_err());
+    assert!(log.append_as_leader(&plain(50, 5), LeaderEpoch(0)).is_err());
     log.append_as_follower(&plain(50, 5).freeze(), LeaderEpoch(0)).unwrap();
     assert_eq!(log.end_offset(), Offset(50));
 }

@@ -51,8 +51,7 @@ fn work(root: &std::path::Path) {
         for offset in end..=end + steps % 4 {
             builder.add(offset, None, Some(&value(offset)), &[]).unwrap();
         }
-        log.append_as_leader(&mut BytesMut::from(&builder.finish().unwrap()[..]), LeaderEpoch(1), end)
-            .unwrap();
+        log.append_as_leader(&BytesMut::from(&builder.finish().unwrap()[..]), LeaderEpoch(1)).unwrap();
         log.update_high_watermark(log.end_offset());
         match steps % 50 {
             7 => log.roll().unwrap(),

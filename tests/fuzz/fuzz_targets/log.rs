@@ -63,7 +63,7 @@ fuzz_target!(|data: &[u8]| {
     let created = Log::create(&path, Uuid::from_u128(7), config.clone(), 0).expect("an empty log");
     let mut log = created;
     for n in 0..i64::from(how >> 6) {
-        log.append_as_leader(&mut batch(n), LeaderEpoch(0), n).expect("an empty disk");
+        log.append_as_leader(&batch(n), LeaderEpoch(0)).expect("an empty disk");
     }
     drop(log);
     // The files' bytes: up to a quarter of what is left for each cache, the rest is data.
@@ -101,11 +101,11 @@ fuzz_target!(|data: &[u8]| {
     drop(log.segments().find_time(TimeQuery::Newest));
     drop(log.segments().aborted_transactions(Offset::ZERO, end));
     let _ = log.last_stable_offset(end);
-    if let Ok(info) = log.append_as_leader(&mut batch(9), LeaderEpoch(9), 9) {
+    if let Ok(info) = log.append_as_leader(&batch(9), LeaderEpoch(9)) {
         assert_eq!(info.first_offset, end);
     }
     drop(log.roll());
-    drop(log.append_as_leader(&mut batch(9), LeaderEpoch(9), 9));
+    drop(log.append_as_leader(&batch(9), LeaderEpoch(9)));
     drop(log.delete_old_segments(1 << 50, log.end_offset()));
     drop(log.truncate_to(end));
     let end = log.end_offset();

@@ -291,7 +291,7 @@ async fn a_log_with_a_record_that_cannot_be_understood_is_not_loaded() {
     let key = first.records().unwrap().next().unwrap().unwrap().key.unwrap();
     let newer = CoordinatorRecord { key, value: Some(bytes::Bytes::from_static(&[0x7f, 0xff, 1])) };
     let batch = crate::log::encode(&[newer], None).unwrap();
-    partition.as_leader().append_as_coordinator(batch, -1, LeaderEpoch(5), Clock::wall_ms()).unwrap();
+    partition.as_leader().append_as_coordinator(batch, -1, LeaderEpoch(5)).unwrap();
     let node = node.lead_again(&image(1, 1, 1, (6, 2), &[1]), 6);
     for _ in 0..40 {
         tokio::time::sleep(Duration::from_millis(5)).await;

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_coordinator::group::CoordinatorRecord;
 use ottla_ids::Offset;
-use ottla_link::Clock;
 use ottla_link::control_runtime::aside;
 use ottla_metadata::image::LeaderEpoch;
 use ottla_metadata::internal_topics::SCHEMAS;
@@ -65,8 +64,7 @@ impl SchemaService {
         };
         let (mut appended, mut last) = (Some(appended), None);
         for batch in batches(records, self.batch_bytes_max()?)? {
-            match partition.as_leader().append_as_coordinator(batch, -1, view.leader_epoch, Clock::wall_ms())
-            {
+            match partition.as_leader().append_as_coordinator(batch, -1, view.leader_epoch) {
                 Ok(place) => last = Some(place),
                 Err(_) if last.is_some() => return Err(leader_lost()),
                 Err(refusal) => {

@@ -138,7 +138,7 @@ impl Node {
         assert!(partition.transactions().confirm(producer_id, 0, guard));
         let record = CoordinatorRecord { key: "key".into(), value: None };
         let batch = encode(&[record], Some((producer_id, 0))).unwrap();
-        partition.as_leader().append_as_coordinator(batch, -1, LeaderEpoch(5), now_ms).unwrap();
+        partition.as_leader().append_as_coordinator(batch, -1, LeaderEpoch(5)).unwrap();
     }
 }
 

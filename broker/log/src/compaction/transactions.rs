@@ -174,7 +174,7 @@ mod tests {
         let mut log = Log::create(&path, uuid::Uuid::from_u128(7), LogConfig::default(), 0).unwrap();
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.add(5, Some(b"k"), Some(b"v"), &[]).unwrap();
-        log.append_as_leader(&mut BytesMut::from(&builder.finish().unwrap()[..]), LeaderEpoch(0), 5).unwrap();
+        log.append_as_leader(&BytesMut::from(&builder.finish().unwrap()[..]), LeaderEpoch(0)).unwrap();
         log.roll().unwrap();
         log.update_high_watermark(Offset(1));
         // In each of three rounds, ten transactions begin, and then end in the opposite order.

@@ -208,8 +208,7 @@ impl Run {
         let first = self.attempt.end;
         self.attempt.end += i64::try_from(records.len()).unwrap();
         self.attempt.batches.push((first, records));
-        let now_ms = self.now_ms;
-        self.log()?.append_as_leader(bytes, LeaderEpoch(epoch), now_ms).map(drop)
+        self.log()?.append_as_leader(bytes, LeaderEpoch(epoch)).map(drop)
     }
 
     fn truncate(&mut self, by: i64) -> Result<(), LogError> {
@@ -473,7 +472,7 @@ pub(super) fn check(
         });
         assert_eq!(leftover, None, "{context}");
         if round == 1 {
-            log.append_as_leader(&mut a_batch(), LeaderEpoch(1_000), 9)
+            log.append_as_leader(&a_batch(), LeaderEpoch(1_000))
                 .unwrap_or_else(|error| panic!("{context}: {error}"));
         }
     }

@@ -41,7 +41,7 @@ fn append(log: &mut Log, producers: std::ops::Range<i64>, epoch: i32) {
         let marker = Marker { producer_id, producer_epoch: 0, coordinator_epoch: 0, timestamp_ms: 0 };
         let abort = end_transaction_marker(EndTransaction::Abort, marker).unwrap();
         for batch in [builder.finish().unwrap()].into_iter().chain((producer_id % 2 == 0).then_some(abort)) {
-            log.append_as_leader(&mut BytesMut::from(&batch[..]), LeaderEpoch(epoch), 0).unwrap();
+            log.append_as_leader(&BytesMut::from(&batch[..]), LeaderEpoch(epoch)).unwrap();
         }
     }
 }

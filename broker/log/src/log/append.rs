@@ -27,7 +27,6 @@ impl Log {
         &mut self,
         records: &[u8],
         leader_epoch: LeaderEpoch,
-        _now_ms: i64,
     ) -> Result<AppendInfo, LogError> {
         let batches = match Batches::assign(records, self.end_offset(), leader_epoch, &self.producers)? {
             Assigned::New(batches) => batches,

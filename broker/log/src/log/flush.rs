@@ -82,12 +82,8 @@ mod tests {
     fn append(log: &mut Log, leader_epoch: i32) {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.add(5, None, Some(b"value"), &[]).unwrap();
-        log.append_as_leader(
-            &mut BytesMut::from(&builder.finish().unwrap()[..]),
-            LeaderEpoch(leader_epoch),
-            5,
-        )
-        .unwrap();
+        log.append_as_leader(&BytesMut::from(&builder.finish().unwrap()[..]), LeaderEpoch(leader_epoch))
+            .unwrap();
     }
 
     fn flushed_log(directory: &tempfile::TempDir) -> Log {
@@ -158,8 +154,7 @@ mod tests {
                 BatchOptions { producer_id, producer_epoch: 0, base_sequence: 0, ..Default::default() };
             let mut builder = BatchBuilder::new(options);
             builder.add(5, None, None, &[]).unwrap();
-            log.append_as_leader(&mut BytesMut::from(&builder.finish().unwrap()[..]), LeaderEpoch(0), 5)
-                .unwrap();
+            log.append_as_leader(&BytesMut::from(&builder.finish().unwrap()[..]), LeaderEpoch(0)).unwrap();
         };
         (0..200).for_each(|producer_id| append_as(&mut log, producer_id));
         log.roll().unwrap();

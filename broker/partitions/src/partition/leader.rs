@@ -36,8 +36,6 @@ pub(super) struct AppendMode {
     pub(super) acks: i16,
     /// Refuse unless this replica leads in exactly this epoch.
     pub(super) leader_epoch_required: Option<LeaderEpoch>,
-    /// Wall clock.
-    pub(super) now_ms: i64,
     /// The transaction that the records belong to, if any.
     pub(super) admission: Admission,
 }
@@ -187,7 +185,6 @@ impl Leader<'_> {
         let mode = AppendMode {
             acks: request.acks,
             leader_epoch_required: None,
-            now_ms: request.now_ms,
             admission: Admission::Client(request.verified),
         };
         let appended = self.append_with(records, mode)?;
@@ -202,13 +199,9 @@ impl Leader<'_> {
         records: Bytes,
         acks: i16,
         leader_epoch: LeaderEpoch,
-        now_ms: i64,
     ) -> Result<AppendedRecords, ProduceRefusal> {
         let admission = Admission::Coordinator;
-        self.append_with(
-            records,
-            AppendMode { acks, leader_epoch_required: Some(leader_epoch), now_ms, admission },
-        )
+        self.append_with(records, AppendMode { acks, leader_epoch_required: Some(leader_epoch), admission })
     }
 
     pub(super) fn append_with(
@@ -287,7 +280,7 @@ impl Leader<'_> {
         let rolls = shared.early_rolls.decide(log, records, &shared.grant, &mut state.early_roll_ms);
         let bytes = records.len();
         let open_work_bytes = if log.is_resting() { OPEN_WORK_BYTES } else { 0 };
-        let mut append = || log.append_as_leader(records, leader_epoch, mode.now_ms);
+        let mut append = || log.append_as_leader(records, leader_epoch);
         let pace = &state.log_dir.append_pace;
         let appended = if rolls || pace.is_slow(began.ms) { aside(append) } else { append() };
         let now = shared.grant.now();

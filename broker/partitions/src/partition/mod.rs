@@ -248,11 +248,9 @@ impl Partition {
             end_seen: Offset::UNKNOWN,
             sleep: Sleep::awake(&shared.awake, id),
         };
-        let awake = Arc::clone(&shared.awake);
         Self {
             id,
             topic,
-            shared,
             rules: ArcSwap::new(rules),
             leads: AtomicBool::new(false),
             deleted: AtomicBool::new(false),
@@ -260,7 +258,8 @@ impl Partition {
             flushed_ms: AtomicI64::new(i64::MIN),
             recovered,
             log_dir: ArcSwap::new(Arc::clone(&state.log_dir)),
-            state: PartitionLock::new(state, awake, id),
+            state: PartitionLock::new(state, Arc::clone(&shared.awake), id),
+            shared,
         }
     }
 

@@ -410,8 +410,8 @@ mod tests {
             while log.end_offset() < Offset(*end_offset) {
                 let mut builder = BatchBuilder::new(BatchOptions::default());
                 builder.add(0, None, Some(epoch.to_string().as_bytes()), &[]).unwrap();
-                let mut batch = BytesMut::from(&builder.finish().unwrap()[..]);
-                log.append_as_leader(&mut batch, LeaderEpoch(*epoch), 0).unwrap();
+                let batch = BytesMut::from(&builder.finish().unwrap()[..]);
+                log.append_as_leader(&batch, LeaderEpoch(*epoch)).unwrap();
             }
         }
         Box::new(log)

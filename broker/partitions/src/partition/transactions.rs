@@ -226,7 +226,7 @@ impl Transactions<'_> {
         let admission = Admission::Marker(marker);
         self.partition
             .as_leader()
-            .append_with(records, AppendMode { acks: -1, leader_epoch_required: None, now_ms, admission })
+            .append_with(records, AppendMode { acks: -1, leader_epoch_required: None, admission })
     }
 
     /// The producers that the log knows, by id. A follower's log knows them too: who looks for transactions that hang asks each

@@ -416,8 +416,7 @@ fn ended_transactions_are_stable_after_a_crash() {
         let mut state = partition.lock();
         let log = state.log.as_mut().unwrap();
         for records in [data.finish().unwrap(), marker] {
-            log.append_as_leader(&mut BytesMut::from(&records[..]), LeaderEpoch(5), Clock::wall_ms())
-                .unwrap();
+            log.append_as_leader(&BytesMut::from(&records[..]), LeaderEpoch(5)).unwrap();
         }
     }
     partition.report(ottla_replica::Input::Appended { log_end: Offset(2) });

@@ -213,7 +213,7 @@ fn a_disk_that_is_back_does_not_take_the_place_of_the_replica_in_service() {
     let place = other.join(format!("{TOPIC}-0"));
     let id = uuid::Uuid::from_u128(7);
     let mut newer = ottla_log::Log::create(&place, id, ottla_log::LogConfig::default(), 0).unwrap();
-    newer.append_as_leader(&mut bytes::BytesMut::from(&batch(b"after")[..]), LeaderEpoch(9), 0).unwrap();
+    newer.append_as_leader(&bytes::BytesMut::from(&batch(b"after")[..]), LeaderEpoch(9)).unwrap();
     newer.close().unwrap();
     let node = open_again(node);
     assert_eq!(

@@ -234,8 +234,7 @@ async fn a_waiting_ack_is_refused_when_leadership_goes() {
 #[test]
 fn a_coordinator_appends_only_in_its_own_epoch() {
     let node = node(&[1]);
-    let append =
-        |epoch| node.partition(0).as_leader().append_as_coordinator(batch(), -1, epoch, Clock::wall_ms());
+    let append = |epoch| node.partition(0).as_leader().append_as_coordinator(batch(), -1, epoch);
     assert_eq!(append(LeaderEpoch(4)).unwrap_err().code, ErrorCode::NotLeaderOrFollower);
     assert_eq!(append(LeaderEpoch(5)).unwrap().base_offset, Offset(0));
 }
@@ -524,7 +523,7 @@ async fn fetches_that_keep_finding_too_little_look_one_after_the_other() {
         let request = FetchRequest {
             wait_ms_max: 600_000,
             bytes_min: usize::MAX,
-            owner: Arc::new(Principal::user("with many fetches")),
+            reader: ottla_security::fetch_budgets::Reader::client(&Principal::anonymous(), "10.0.0.7"),
             permits: Some(permits),
             ..request((0, -1), &asked)
         };

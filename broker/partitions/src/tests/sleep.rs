@@ -137,6 +137,7 @@ fn whatever_gives_a_timer_work_wakes_the_partition() {
                 written_bytes: 0,
                 work_bytes: 0,
                 is_flush_due: false,
+                is_committed: false,
             };
             node.first.as_leader().await_ack(&appended, &Waiter::new(1));
         }),
