@@ -27,6 +27,8 @@ use crate::relay::CLIENT_ID;
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// A client that a quota would delay for longer gets an error instead.
 const THROTTLE_MAX: Duration = Duration::from_secs(2);
+/// See [`rest_if_slow`].
+const SLOW_DECISION: Duration = Duration::from_millis(100);
 
 /// Each user has one expensive read and one change under way at most, so that it cannot make others wait for long. A client that waits
 /// for its quota holds up only its own requests.
@@ -34,9 +36,9 @@ const THROTTLE_MAX: Duration = Duration::from_secs(2);
 pub struct RegistryQueues {
     reads: Turns,
     changes: Turns,
-    /// For changes that other brokers pass on. With the same turns, two brokers that each take the other for the leader would wait for
-    /// each other.
-    forwarded: Turns,
+    /// For changes on the leader, whichever broker has received them. With the same turns, two brokers that each take the other for the
+    /// leader would wait for each other.
+    decisions: Turns,
 }
 
 /// One request of one client.
@@ -99,12 +101,7 @@ impl BrokerContext {
     /// Makes a change that another broker has passed on. The client's rights are checked again.
     pub async fn change_registry(&self, identity: &Identity, call: Call) -> Result<Bytes, Refusal> {
         let asking = Asking { context: self, identity, request: Request::parse(&call)?, call: &call };
-        let (queues, asker) = (&self.registry_queues.forwarded, Asker::from(identity));
-        let in_turn = async {
-            let _first = (queues.first_in_queue(&asker).await, queues.first_of_user(&asker).await);
-            asking.change_here().await
-        };
-        let changed = timeout(REQUEST_TIMEOUT, in_turn).await;
+        let changed = timeout(REQUEST_TIMEOUT, asking.change_here()).await;
         changed.map_err(|_| {
             Reason::TimedOut.because("The change was not committed in time; it may still take effect")
         })?
@@ -212,8 +209,18 @@ impl Asking<'_> {
     }
 
     async fn change_here(&self) -> Result<Bytes, Refusal> {
-        let decide =
-            |registry: &Registry| self.within(|environment| registry.decide(&self.request, environment));
+        let (queues, asker) = (&self.context.registry_queues.decisions, Asker::from(self.identity));
+        let first = queues.first_in_queue(&asker).await;
+        let count = |took| self.context.quotas.count_time(&self.identity.principal, CLIENT_ID, took);
+        keep_to_quota(count(Duration::ZERO)).await?;
+        let turn = Arc::new((first, queues.first_of_user(&asker).await));
+        let decide = |registry: &Registry| {
+            let began = Instant::now();
+            let decision = self.within(|environment| registry.decide(&self.request, environment));
+            count(began.elapsed());
+            rest_if_slow(Arc::clone(&turn), began.elapsed());
+            decision
+        };
         self.context.schemas.change(decide, || self.audit_change()).await
     }
 
@@ -257,4 +264,31 @@ async fn keep_to_quota(throttle_time_ms: i32) -> Result<(), Refusal> {
         sleep(pause).await;
     }
     Ok(())
+}
+
+/// Keeps a user's turn for as long again as its decision took, if that was slow. Another user's change has several steps that each wait
+/// for the decision in progress. This way it waits for one slow decision, and not for one at each step.
+fn rest_if_slow(turn: impl Send + 'static, took: Duration) {
+    if took >= SLOW_DECISION {
+        tokio::spawn(async move {
+            sleep(took).await;
+            drop(turn);
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_user_rests_as_long_as_its_slow_decision_took() {
+        let (turns, asker) = (Turns::default(), Asker::named("eve"));
+        rest_if_slow(turns.take(&asker).await, SLOW_DECISION / 2);
+        let turn = futures_util::FutureExt::now_or_never(turns.take(&asker)).unwrap();
+        let began = Instant::now();
+        rest_if_slow(turn, SLOW_DECISION);
+        drop(turns.take(&asker).await);
+        assert!(began.elapsed() >= SLOW_DECISION);
+    }
 }
