@@ -262,7 +262,8 @@ mod tests {
         assert!(all[1].timed(async {}, false).now_or_never().is_some(), "brokers do not queue up");
         // It keeps this position, ahead of the next.
         assert!(all[1].timed(async {}, true).now_or_never().is_none());
-        assert!(all[2].timed(async {}, true).now_or_never().is_none());
+        let mut next = all.pop().unwrap();
+        assert!(next.timed(async {}, true).now_or_never().is_none());
         let (has_begun, (go_on, can_go_on)) = (Cell::new(false), tokio::sync::oneshot::channel());
         let answer = all[1].timed(
             async {
@@ -280,6 +281,7 @@ mod tests {
             while !has_begun.get() {
                 tokio::task::yield_now().await;
             }
+            next.leave_queue_of_answers();
             go_on.send(()).unwrap();
         };
         assert!(tokio::join!(answer, others).0.is_ok());

@@ -396,6 +396,7 @@ async fn leaders_and_followers_sleep_between_records() {
     let all_sleep = || {
         let awake = [one.manager.awake_partitions(), two.manager.awake_partitions()].concat();
         for partition in &awake {
+            partition.flusher().flush_first();
             partition.flusher().flush_if_due(Clock::wall_ms());
             partition.maintenance().rest_if_idle();
         }

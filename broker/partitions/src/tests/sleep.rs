@@ -75,6 +75,7 @@ impl Node {
     /// Two rounds of the timer that lets logs rest.
     fn rest(&self) {
         for partition in [self.manager.awake_partitions(), self.manager.awake_partitions()].concat() {
+            partition.flusher().flush_first();
             partition.flusher().flush_if_due(Clock::wall_ms());
             partition.maintenance().rest_if_idle();
         }
