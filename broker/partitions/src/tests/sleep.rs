@@ -143,6 +143,8 @@ fn whatever_gives_a_timer_work_wakes_the_partition() {
             node.first.as_leader().await_ack(&appended, &Waiter::new(1));
         }),
         ("the recovery point moves", |node| {
+            // Under the lock, as in a truncation.
+            let _allowed = ottla_files::waits::SyncUnderLock::Truncation.allow();
             node.first.locked(|state, _| {
                 let log = state.log.as_mut().unwrap();
                 log.flush().and_then(|_| log.rest()).unwrap();
