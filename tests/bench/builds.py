@@ -5,10 +5,10 @@ in small steps: one record for latency, 50 MB for CPU time. The table shows medi
 """
 import argparse
 import statistics
+import tempfile
 import time
 
 from confluent_kafka import Producer
-from confluent_kafka.admin import AdminClient
 
 from clusters import create, kcat, lines_file
 from servers import Cluster
@@ -38,14 +38,22 @@ def latency(clusters, options):
     return {f"p{rank / 10:g} latency (ms)": [each[rank - 1] for each in quantiles] for rank in (500, 990, 999)}
 
 
+def warm_up_pages(megabytes):
+    """Fills pages of the cache and frees them for the next step. Memory that a virtual machine has not used for a while costs several
+    times as much, which would hide what the builds do."""
+    with tempfile.TemporaryFile() as file:
+        for _ in range(megabytes):
+            file.write(bytes(1 << 20))
+
+
 def cpu_time(clusters, options):
     path = lines_file(STEP_MEGABYTES, options.record_bytes)
     gigabytes = path.stat().st_size / 1e9
-    admins = [AdminClient({"bootstrap.servers": cluster.bootstrap, "log_level": 0, **cluster.client}) for cluster in clusters]
     spent = {"produce": ([], []), "consume": ([], [])}
     for step, build in in_turns(options.steps):
         cluster = clusters[build]
-        topic = create(cluster, f"step-{step}", **{"file.delete.delay.ms": "0"})
+        topic = create(cluster, f"step-{step}")
+        warm_up_pages(2 * STEP_MEGABYTES * cluster.count)
         before = cluster.cpu_seconds()
         with path.open("rb") as lines:
             kcat(cluster, "-P", "-t", topic, "-z", options.codec, "-X", "acks=all", "-X", "linger.ms=5", stdin=lines)
@@ -53,8 +61,6 @@ def cpu_time(clusters, options):
         kcat(cluster, "-C", "-t", topic, "-o", "beginning", "-e", "-X", "fetch.wait.max.ms=10")
         spent["produce"][build].append((between - before) / gigabytes)
         spent["consume"][build].append((cluster.cpu_seconds() - between) / gigabytes)
-        # The next step gets the same pages. Memory that a virtual machine has not used for a while costs several times as much.
-        admins[build].delete_topics([topic])[topic].result(30)
     return {f"{name} CPU time (s/GB)": [statistics.median(each) for each in samples] for name, samples in spent.items()}
 
 
