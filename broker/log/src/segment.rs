@@ -23,7 +23,7 @@ use crate::transaction_index::TransactionIndex;
 const INDEX_INTERVAL_BYTES: usize = 4096;
 /// An offset index of this size gets no more entries than with that interval, whatever the topic says. It is in memory while it grows.
 const DENSE_INDEX_BYTES_MAX: usize = 4096;
-/// A log of this size takes one page. Reading it costs less than opening the files that would describe it.
+/// A start does not build the missing indexes of a first segment of this size, which is one page. The next append does.
 const TINY_BYTES_MAX: u64 = 4096;
 
 /// A new segment that compaction is writing. Opening the log deletes it.

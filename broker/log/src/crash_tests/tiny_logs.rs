@@ -71,14 +71,12 @@ fn changes_of<T>(work: impl FnOnce() -> T) -> (T, Vec<Made>) {
 
 /// Files are what thousands of new partitions cost.
 #[test]
-fn a_tiny_log_has_two_files_and_its_first_write_creates_none() {
+fn a_log_has_two_files_until_its_first_write() {
     let root = temporary();
     let mut log = create(root.path());
-    let ((), made) = changes_of(|| append(&mut log, 1..2, 0));
-    assert!(matches!(made[..], [Made::Write(..)]), "{made:?}");
     // It leads for a while without a write, and follows again.
-    log.begin_leader_epoch(LeaderEpoch(1), Offset(1));
-    log.truncate_to(Offset(1)).unwrap();
+    log.begin_leader_epoch(LeaderEpoch(1), Offset(0));
+    log.truncate_to(Offset(0)).unwrap();
     let expected = answers(&mut log);
     log.close().unwrap();
     for clean_shutdown in [true, false, true] {
@@ -86,9 +84,12 @@ fn a_tiny_log_has_two_files_and_its_first_write_creates_none() {
         assert!(made.is_empty(), "{made:?}");
         assert_eq!(answers(&mut log), expected);
         let ((), made) = changes_of(|| log.close().unwrap());
-        assert_eq!(made.is_empty(), clean_shutdown, "{made:?}");
+        assert!(made.is_empty() || !clean_shutdown, "{made:?}");
         assert_eq!(names(root.path()), [DATA, "partition.metadata"]);
     }
+    append(&mut open(&root.path().join("t-0"), true, Offset::ZERO), 1..2, 0);
+    let (offsets, times) = ("00000000000000000000.index", "00000000000000000000.timeindex");
+    assert_eq!(names(root.path()), [offsets, DATA, times, "leader-epoch-checkpoint", "partition.metadata"]);
 }
 
 /// Otherwise each start would read the whole log.

@@ -87,6 +87,11 @@ impl Log {
         self.health.check(self.directory())?;
         self.rolls.count(&self.segments);
         self.segments.active_mut()?.activate()?;
+        if self.segments.is_tiny() {
+            // A log with records has the same files as in Kafka.
+            self.epochs.write_if_put_off()?;
+            self.segments.active_mut()?.create_indexes()?;
+        }
         let roll = self.rolls.roll_before(&self.segments, &self.config, bytes, last_offset, record_ms);
         if self.rolls.follows(roll) {
             // Use the end of the log, even if the first record has a higher offset because compaction removed those
