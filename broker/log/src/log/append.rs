@@ -7,8 +7,10 @@ use ottla_wire::records::{BatchHeader, BatchSlices};
 
 use super::Log;
 use crate::batches::{Assigned, Batches};
+use crate::epoch_cache::EpochCache;
 use crate::error::LogError;
 use crate::roll::Roll;
+use crate::segments::Segments;
 
 /// What an append did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,6 +21,12 @@ pub struct AppendInfo {
     pub last_offset: Offset,
     /// The log already has the batch at these offsets; nothing was written.
     pub is_duplicate: bool,
+}
+
+/// Creates the files that a new log has done without. A log with records has the same files as in Kafka.
+fn create_missing_files(epochs: &mut EpochCache, segments: &mut Segments) -> Result<(), LogError> {
+    epochs.write_if_put_off()?;
+    segments.active_mut()?.create_indexes()
 }
 
 impl Log {
@@ -88,9 +96,7 @@ impl Log {
         self.rolls.count(&self.segments);
         self.segments.active_mut()?.activate()?;
         if self.segments.is_tiny() {
-            // A log with records has the same files as in Kafka.
-            self.epochs.write_if_put_off()?;
-            self.segments.active_mut()?.create_indexes()?;
+            create_missing_files(&mut self.epochs, &mut self.segments)?;
         }
         let roll = self.rolls.roll_before(&self.segments, &self.config, bytes, last_offset, record_ms);
         if self.rolls.follows(roll) {
@@ -139,8 +145,7 @@ impl Log {
             return Ok(());
         }
         // What a tiny log has done without. The new segment syncs these names along with its own.
-        self.epochs.write_if_put_off()?;
-        self.segments.active_mut()?.create_indexes()?;
+        create_missing_files(&mut self.epochs, &mut self.segments)?;
         if self.flushes.must_flush_before_roll(offset) {
             let _allowed = SyncUnderLock::RollAfterTruncation.allow();
             self.flush()?;
