@@ -420,6 +420,30 @@ async fn clients_that_do_not_read_large_answers_keep_nobody_else_waiting() {
     second.read_exact(&mut answer).await.unwrap();
 }
 
+fn empty_request(api: u8) -> Vec<u8> {
+    vec![0, 0, 0, 14, 0, api, 0, 0, 0, 0, 0, 1, 0xff, 0xff, 0, 0, 0, 0]
+}
+
+/// Sends ApiVersions, and waits for an answer of one byte.
+fn ask(stream: &mut std::net::TcpStream) {
+    stream.write_all(&empty_request(18)).unwrap();
+    std::io::Read::read_exact(stream, &mut [0]).unwrap();
+}
+
+/// Opens a connection from 127.0.0.x for each of these hosts, and asks once on each.
+async fn connect_from(hosts: impl Iterator<Item = u8>, server: &Server) -> Vec<std::net::TcpStream> {
+    let mut streams = Vec::new();
+    for host in hosts {
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, host], 0).into()).unwrap();
+        let mut stream = socket.connect(server.address).await.unwrap().into_std().unwrap();
+        stream.set_nonblocking(false).unwrap();
+        ask(&mut stream);
+        streams.push(stream);
+    }
+    streams
+}
+
 /// Counts requests instead of time, so the speed of the machine does not matter.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_with_many_connections_and_slow_requests_gets_no_more_turns_than_another() {
@@ -437,23 +461,10 @@ async fn a_client_with_many_connections_and_slow_requests_gets_no_more_turns_tha
         Answer::Ready(Response { segments: encoder.finish(), ..Default::default() })
     });
     let server = Server::start(SecurityProtocol::Plaintext, &properties(&[]), handler).await;
-    let request = |api: u8| [0, 0, 0, 14, 0, api, 0, 0, 0, 0, 0, 1, 0xff, 0xff, 0, 0, 0, 0];
-    let ask = |stream: &mut std::net::TcpStream| {
-        stream.write_all(&request(18)).unwrap();
-        std::io::Read::read_exact(stream, &mut [0]).unwrap();
-    };
-    let mut streams = Vec::new();
-    for host in std::iter::repeat_n(77, CONNECTIONS).chain([78]) {
-        let socket = tokio::net::TcpSocket::new_v4().unwrap();
-        socket.bind(([127, 0, 0, host], 0).into()).unwrap();
-        let mut stream = socket.connect(server.address).await.unwrap().into_std().unwrap();
-        stream.set_nonblocking(false).unwrap();
-        ask(&mut stream);
-        streams.push(stream);
-    }
+    let mut streams = connect_from(std::iter::repeat_n(77, CONNECTIONS).chain([78]), &server).await;
     let mut other = streams.pop().unwrap();
     for stream in &mut streams {
-        stream.write_all(&request(METADATA).repeat(20)).unwrap();
+        stream.write_all(&empty_request(METADATA).repeat(20)).unwrap();
     }
     let mut overtaken_by: Vec<usize> = (0..7)
         .map(|_| {
@@ -473,8 +484,8 @@ async fn connections_that_end_after_a_slow_request_take_turns_too() {
     const ANSWERED: u8 = 3;
     const REFUSED: u8 = 16;
     const CONNECTIONS: usize = 90;
-    let request = |api: u8| vec![0, 0, 0, 14, 0, api, 0, 0, 0, 0, 0, 1, 0xff, 0xff, 0, 0, 0, 0];
-    let endings = [request(ANSWERED), request(REFUSED), [request(ANSWERED), vec![0xff; 4]].concat()];
+    let endings =
+        [empty_request(ANSWERED), empty_request(REFUSED), [empty_request(ANSWERED), vec![0xff; 4]].concat()];
     for (ending, host) in endings.into_iter().zip(80..) {
         let slow_ones = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&slow_ones);
@@ -489,19 +500,7 @@ async fn connections_that_end_after_a_slow_request_take_turns_too() {
             if frame[1] == REFUSED { Answer::Close("refused".into()) } else { Answer::Ready(response) }
         });
         let server = Server::start(SecurityProtocol::Plaintext, &properties(&[]), handler).await;
-        let ask = |stream: &mut std::net::TcpStream| {
-            stream.write_all(&request(18)).unwrap();
-            std::io::Read::read_exact(stream, &mut [0]).unwrap();
-        };
-        let mut streams = Vec::new();
-        for host in std::iter::repeat_n(host, CONNECTIONS).chain([79]) {
-            let socket = tokio::net::TcpSocket::new_v4().unwrap();
-            socket.bind(([127, 0, 0, host], 0).into()).unwrap();
-            let mut stream = socket.connect(server.address).await.unwrap().into_std().unwrap();
-            stream.set_nonblocking(false).unwrap();
-            ask(&mut stream);
-            streams.push(stream);
-        }
+        let mut streams = connect_from(std::iter::repeat_n(host, CONNECTIONS).chain([79]), &server).await;
         let mut other = streams.pop().unwrap();
         for stream in &mut streams {
             stream.write_all(&ending).unwrap();

@@ -264,16 +264,21 @@ async fn a_follower_that_waits_for_its_disk_goes_on_with_other_partitions() {
     stop.cancel();
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_fetcher_that_is_out_of_time_leaves_the_appends_to_other_threads() {
-    let (one, two, _, stop) =
-        pair_with(1, Broker::with(2, |options| options.fetcher_append_ms_max = 0)).await;
+/// The follower `two` appends a new record only when it gets a turn with its disk.
+async fn assert_append_needs_a_turn(one: &Broker, two: &Broker) {
     let disk = two.partition(0).log_dir().follower_turns.take_all().await;
     let appended = one.partition(0).as_leader().append(batch("value"), -1, Clock::wall_ms()).unwrap();
     tokio::time::sleep(Duration::from_millis(200)).await;
     assert_eq!(two.partition(0).view().log_end_offset, Offset(0));
     drop(disk);
     eventually("the append", || one.partition(0).as_leader().ack_result(&appended) == AckState::Done).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fetcher_that_is_out_of_time_leaves_the_appends_to_other_threads() {
+    let (one, two, _, stop) =
+        pair_with(1, Broker::with(2, |options| options.fetcher_append_ms_max = 0)).await;
+    assert_append_needs_a_turn(&one, &two).await;
     stop.cancel();
 }
 
@@ -282,12 +287,7 @@ async fn a_fetcher_leaves_the_appends_to_a_slow_directory_to_other_threads() {
     let (one, two, _, stop) = pair_with(1, Broker::new(2)).await;
     let (log_dir, now_ms) = (two.partition(0).log_dir(), two.manager.shared().grant.now().ms);
     log_dir.append_pace.note(now_ms, now_ms + 600_000, 0);
-    let disk = log_dir.follower_turns.take_all().await;
-    let appended = one.partition(0).as_leader().append(batch("value"), -1, Clock::wall_ms()).unwrap();
-    tokio::time::sleep(Duration::from_millis(200)).await;
-    assert_eq!(two.partition(0).view().log_end_offset, Offset(0));
-    drop(disk);
-    eventually("the append", || one.partition(0).as_leader().ack_result(&appended) == AckState::Done).await;
+    assert_append_needs_a_turn(&one, &two).await;
     stop.cancel();
 }
 
