@@ -173,7 +173,7 @@ impl Segment {
         Self::open_in_swap(directory, base_offset, |_| false)
     }
 
-    /// The same for a segment some of whose files still end with [`SWAP`].
+    /// The same during a swap. `is_swap` says which of its files still end with [`SWAP`].
     pub(crate) fn open_in_swap(
         directory: &Arc<Path>,
         base_offset: Offset,

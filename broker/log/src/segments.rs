@@ -104,7 +104,7 @@ impl Segments {
     }
 
     /// Whether the data file is all that the log needs: it has all records since offset 0, and they fit into one page. Every start reads
-    /// such a log whole, so it has no indexes and no snapshot. Most partitions of many are like that at first.
+    /// such a log whole, so it needs no indexes and no snapshot. A log is like that until its first append, or if a crash has lost its indexes.
     pub(crate) fn is_tiny(&self) -> bool {
         self.log_start_offset == Offset::ZERO && matches!(&self.all[..], [only] if only.is_tiny())
     }

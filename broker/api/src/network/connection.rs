@@ -299,17 +299,13 @@ impl Connection {
                 active_at = Instant::now();
                 continue;
             }
-            if let Turn::Over(place) = &mut self.turn
-                && self.outbox.has_file()
-            {
-                place.leave_to_other_clients();
-            }
-            if (self.large.is_some() || matches!(self.turn, Turn::Queued)) && self.outbox.has_file() {
-                // If its turn came while it waits for a disk, everybody behind it would wait too.
+            if self.outbox.has_file() {
+                // The write can wait for a disk. If a turn came meanwhile, everybody behind it would wait too.
+                if let Turn::Over(place) = &mut self.turn {
+                    place.leave_to_other_clients();
+                }
                 next_large_turn.set(Fuse::terminated());
                 next_place.set(Fuse::terminated());
-            }
-            if self.outbox.has_file() {
                 self.pace.leave_queue_of_answers();
             }
             // Also if the outbox is empty: the last bytes of an answer can still wait in the buffer of TLS.

@@ -136,8 +136,7 @@ pub(crate) fn checkpoint_high_watermarks(manager: &ReplicaManager, log_dir: &Arc
 async fn remove_deleted(manager: Arc<ReplicaManager>, log_dir: Arc<LogDir>, stop: CancellationToken) {
     let mut timer = timer(DELETION_CHECK_MS);
     while stop.run_until_cancelled(timer.tick()).await.is_some() {
-        let now_ms = manager.shared().grant.clock().monotonic_ms();
-        let (due, stop) = (manager.directories().take_due_in(log_dir.path(), now_ms), stop.clone());
+        let (due, stop) = (manager.delete_due(log_dir.path()), stop.clone());
         if !due.is_empty()
             && let Err(error) = on_disk(move || crate::directories::remove_until(&due, &stop)).await
         {

@@ -418,12 +418,13 @@ impl Directories {
         deletions.extend(paths.into_iter().map(|path| Deletion { due_ms, path }));
     }
 
-    /// Takes out what is due.
-    pub fn take_due(&self, now_ms: u64) -> Vec<PathBuf> {
+    /// Takes out what is due in all log directories.
+    #[cfg(test)]
+    pub(crate) fn take_due(&self, now_ms: u64) -> Vec<PathBuf> {
         self.take_due_in(Path::new(""), now_ms)
     }
 
-    /// The same in one log directory.
+    /// Takes out what is due in one log directory.
     pub(crate) fn take_due_in(&self, log_dir: &Path, now_ms: u64) -> Vec<PathBuf> {
         let mut deletions = self.deletions.lock();
         let is_due = |deletion: &Deletion| deletion.due_ms <= now_ms && deletion.path.starts_with(log_dir);

@@ -21,7 +21,7 @@ pub(crate) mod moves;
 mod offline;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -393,9 +393,9 @@ impl ReplicaManager {
         self.directories.close(open, BrokerEpoch(self.shared.grant.broker_epoch()), threads);
     }
 
-    /// Paths of removed replicas whose time has come.
-    pub fn delete_due(&self) -> Vec<PathBuf> {
-        self.directories.take_due(self.shared.grant.clock().monotonic_ms())
+    /// Paths of removed files and replicas in a log directory whose time has come.
+    pub(crate) fn delete_due(&self, log_dir: &Path) -> Vec<PathBuf> {
+        self.directories.take_due_in(log_dir, self.shared.grant.clock().monotonic_ms())
     }
 }
 

@@ -26,7 +26,7 @@ const LEASE_OVER_MS: u64 = 500;
 
 /// A new segment counts as so much work; see [`AppendedRecords::work_bytes`].
 const ROLL_WORK_BYTES: u64 = 4 << 20;
-/// The same for opening the files of a log that was idle. The first append to a log also creates one.
+/// The same for opening the files of a log that was idle. The first append to a log also creates three.
 const OPEN_WORK_BYTES: u64 = 64 << 10;
 
 /// How to append records.

@@ -119,6 +119,6 @@ fn a_stop_waits_neither_for_first_flushes_nor_for_the_removal_of_deleted_replica
     manager.close();
     drop(manager);
     assert_eq!(left(), 3);
-    remove_until(&start(directory.path(), 3).delete_due(), &CancellationToken::new());
+    remove_until(&start(directory.path(), 3).delete_due(directory.path()), &CancellationToken::new());
     assert_eq!(left(), 0, "the next start removes them");
 }

@@ -348,7 +348,7 @@ fn only_a_limited_number_of_deleted_files_wait_for_their_delay() {
     let delete = |count| {
         let paths = vec![std::path::PathBuf::new(); count];
         node.manager.directories().delete_later(node.manager.shared(), u64::MAX, paths);
-        node.manager.delete_due().len()
+        node.manager.delete_due(std::path::Path::new("")).len()
     };
     assert_eq!((delete(crate::directories::DELAYED_FILES_MAX), delete(3)), (0, 3));
 }
