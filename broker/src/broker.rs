@@ -11,13 +11,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_admin::console::Console;
+use futures_util::future::BoxFuture;
 use ottla_api::authorization::Operation;
 use ottla_api::context::BrokerContext;
 use ottla_api::network::dynamic_limits;
 use ottla_api::network::{ConnectionContext, ConnectionLimits, Handler, Listener};
 use ottla_api::options::BrokerOptions;
-use ottla_handlers::Dispatcher;
 use ottla_link::{Grant, ImageHandle};
 use ottla_metadata::config;
 use ottla_metadata::election::may_lead;
@@ -86,7 +85,11 @@ pub struct RegisteredBroker {
 
 impl PreparedBroker {
     /// Claims the log directories and registers; returns when the cluster has taken the broker.
-    pub async fn register(self) -> Result<RegisteredBroker, StartError> {
+    pub fn register(self) -> BoxFuture<'static, Result<RegisteredBroker, StartError>> {
+        Box::pin(self.claim_and_register())
+    }
+
+    async fn claim_and_register(self) -> Result<RegisteredBroker, StartError> {
         let (replica, properties) = (self.options.replica.clone(), Arc::clone(&self.options.properties));
         let claimed = tokio::task::spawn_blocking(move || Directories::claim(&replica, &properties)).await;
         let directories = claimed.map_err(|error| StartError::Interrupted(error.to_string()))??;
@@ -103,7 +106,15 @@ impl PreparedBroker {
 
 impl RegisteredBroker {
     /// Opens the logs and follows the metadata. The listeners accept as soon as the cluster lets the broker serve.
-    pub async fn start(self) -> Result<Broker, StartError> {
+    /// `handler` creates what answers their requests.
+    pub fn start(
+        self,
+        handler: fn(Arc<BrokerContext>) -> Handler,
+    ) -> BoxFuture<'static, Result<Broker, StartError>> {
+        Box::pin(self.open_and_start(handler))
+    }
+
+    async fn open_and_start(self, handler: fn(Arc<BrokerContext>) -> Handler) -> Result<Broker, StartError> {
         let Self { prepared, directories, grant, registration, epoch } = self;
         let PreparedBroker { options, security, listeners, addresses } = prepared;
         let replicas = open_replicas(&options, directories, Arc::clone(&grant)).await?;
@@ -127,7 +138,7 @@ impl RegisteredBroker {
         start.replicate();
         let (want_shut_down, may_stop, fenced) = start.keep_session(epoch, registration);
         let stop_clients = stop.child_token();
-        let connections = accept(&context, listeners, &fenced, &stop_clients);
+        let connections = accept(&context, &handler(Arc::clone(&context)), listeners, &fenced, &stop_clients);
         start.publish_metrics();
         Ok(Broker {
             context,
@@ -174,9 +185,9 @@ impl Broker {
         Arc::clone(&self.context.replicas)
     }
 
-    /// Gives the console of the node what it shows of a broker: messages, groups and traffic.
-    pub fn attach_to(&self, console: &Console) {
-        console.attach(&self.context, &self.tasks, self.stop.child_token());
+    /// The tasks that the broker waits for before it closes its logs, and the token that tells them to end.
+    pub fn tasks(&self) -> (&TaskTracker, CancellationToken) {
+        (&self.tasks, self.stop.child_token())
     }
 
     /// What it was started with.
@@ -184,7 +195,7 @@ impl Broker {
         &self.context.options
     }
 
-    /// What the schema registry and the REST API work with.
+    /// What the console, the schema registry and the REST API work with.
     pub fn context(&self) -> Arc<BrokerContext> {
         Arc::clone(&self.context)
     }
@@ -327,6 +338,7 @@ async fn open_replicas(
 /// answer that names no broker would send them away for longer than the wait takes.
 fn accept(
     context: &Arc<BrokerContext>,
+    handler: &Handler,
     listeners: Vec<(String, Listener)>,
     fenced: &watch::Receiver<bool>,
     stop_clients: &CancellationToken,
@@ -342,13 +354,11 @@ fn accept(
     // Nobody else sets it.
     drop(context.connections.set(Arc::clone(&limits)));
     dynamic_limits::follow(&limits, options, &context.image, &connections, stop_clients);
-    let dispatcher = Dispatcher::new(Arc::clone(context));
-    let handler: Handler = Arc::new(move |client, frame| dispatcher.dispatch(client, frame));
     for (name, listener) in listeners {
         let Some(security) = context.security.listener(&name) else { continue };
         let broker = Arc::clone(context);
         let shared = Arc::new(ConnectionContext {
-            handler: Arc::clone(&handler),
+            handler: Arc::clone(handler),
             may_replicate: Box::new(move |client| {
                 let access = broker.access_of(&client.principal.to_string().into(), &client.host);
                 access.has_cluster(Operation::ClusterAction)

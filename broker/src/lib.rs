@@ -2,8 +2,6 @@
 //!
 //! | crate | contents |
 //! |---|---|
-//! | `ottla-admin` | gRPC services, web console, HTTP port |
-//! | `ottla-handlers` | one file for each Kafka API |
 //! | `ottla-api` | Kafka connections, permissions, quotas, metrics |
 //! | `ottla-coordinator-runtime` | coordinators of groups, transactions and share groups |
 //! | `ottla-partitions` | the replicas on this node |
@@ -11,7 +9,8 @@
 //! | `ottla-tier-store` | the objects of tiered storage |
 //! | `ottla-link` | the connection to the controllers |
 //!
-//! Each of them only uses crates below it. The modules here:
+//! Each of them only uses crates below it. The binary's crate adds the Kafka APIs (`ottla-handlers`) and the other ports (`ottla-admin`,
+//! `ottla-rest`). The modules here:
 //!
 //! | module | contents |
 //! |---|---|

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine;
+use futures_util::future::BoxFuture;
 use openraft::SnapshotPolicy;
 use openraft::async_runtime::WatchReceiver;
 use ottla_metadata::config;
@@ -264,7 +265,12 @@ fn random_cluster_id() -> String {
 
 impl Controller {
     /// Opens the metadata directory and starts; does not wait for the other controllers.
-    pub async fn start(options: ControllerOptions) -> Result<Self, StartError> {
+    pub fn start(options: ControllerOptions) -> BoxFuture<'static, Result<Self, StartError>> {
+        // The crate that polls an `async fn` compiles it. Without the box, the binary's crate would compile all of Raft.
+        Box::pin(Self::open_and_start(options))
+    }
+
+    async fn open_and_start(options: ControllerOptions) -> Result<Self, StartError> {
         let config = raft_config(&options)?;
         let places = places(&options);
         let voters = Arc::clone(&places.voters);
@@ -478,9 +484,11 @@ impl Controller {
     }
 
     /// Hands leadership over, if this controller leads, and closes everything.
-    pub async fn shut_down(&self) {
-        self.hand_over().await;
-        self.abandon().await;
+    pub fn shut_down(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            self.hand_over().await;
+            self.abandon().await;
+        })
     }
 
     /// Closes everything and hands nothing over: the others find out by themselves.

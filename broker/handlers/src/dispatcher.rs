@@ -7,6 +7,7 @@ use bytes::Bytes;
 use ottla_api::authorization::Operation;
 use ottla_api::context::BrokerContext;
 use ottla_api::metrics::Handled;
+use ottla_api::network::Handler;
 use ottla_api::quotas::{RequestCharge, WriteCharge};
 use ottla_coordinator_runtime::caller::Caller;
 use ottla_metadata::config::get_i32;
@@ -140,6 +141,12 @@ impl Dispatcher {
     pub fn new(context: Arc<BrokerContext>) -> Arc<Self> {
         let items_max = get_i32(&context.options.properties, ITEMS_MAX);
         Arc::new(Self { context, items_max: usize::try_from(items_max).unwrap_or(usize::MAX) })
+    }
+
+    /// A new dispatcher, in the form that listeners take.
+    pub fn handler(context: Arc<BrokerContext>) -> Handler {
+        let dispatcher = Self::new(context);
+        Arc::new(move |client, frame| dispatcher.dispatch(client, frame))
     }
 
     /// Handles one request frame (without its length).

@@ -5,6 +5,7 @@
 //! connections of other nodes run on a few threads of their own. Clients never run there: the HTTP port and the other gRPC connections have
 //! one more thread each, and pass calls that can take long to the work threads.
 
+use futures_util::FutureExt;
 use tokio::runtime::{Builder, EnterGuard, Handle, Runtime, RuntimeFlavor};
 use tokio::task::JoinHandle;
 
@@ -25,6 +26,11 @@ pub fn aside<T>(work: impl FnOnce() -> T) -> T {
 /// As [`aside`], for a loop that writes to so many partitions. A few take less time than it takes to change threads.
 pub fn aside_if_many<T>(partitions: usize, work: impl FnOnce() -> T) -> T {
     if partitions > FEW_PARTITIONS_MAX { aside(work) } else { work() }
+}
+
+/// Runs a task that starts once in the life of a node. Tokio compiles some 200 functions for each type of task, so all of these share one.
+pub fn spawn_once(task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+    tokio::spawn(task.boxed())
 }
 
 /// Runs work that waits for a disk on a blocking thread. The simulation has no threads, and runs it as a task after a delay.
@@ -62,7 +68,7 @@ impl ControlRuntime {
         &self,
         work: F,
     ) -> JoinHandle<F::Output> {
-        self.0.spawn(work)
+        self.0.spawn(work.boxed())
     }
 
     /// Tasks that the caller spawns go there until the guard is dropped.

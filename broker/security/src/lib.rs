@@ -22,6 +22,7 @@
 //! | `failures` | slows down callers who guess passwords |
 //! | `login` | connections of all other clients |
 //! | `grpc` | TLS and SASL on the gRPC listener |
+//! | `grpc_server` | HTTP/2 on that listener, and its limits |
 //! | `cluster_secret` | how nodes identify each other |
 //! | `lasting` | ends a connection when what its client has shown expires |
 //! | `doors` | the rights of callers who have not identified themselves |
@@ -43,6 +44,7 @@ pub mod entrance;
 pub mod failures;
 pub mod fetch_budgets;
 pub mod grpc;
+pub mod grpc_server;
 pub mod handshakes;
 pub mod holdings;
 pub mod http;

@@ -22,6 +22,8 @@ use ottla_broker::{Broker, StartError};
 use ottla_commands::failure::Failure;
 use ottla_commands::node_config::{Address, HttpAddress, NodeConfig};
 use ottla_controller::{Controller, ControllerOptions};
+use ottla_handlers::Dispatcher;
+use ottla_link::control_runtime::spawn_once;
 use ottla_link::{ControlRuntime, ControllerClient, ImageHandle, NodeStatus, follow_metadata};
 use ottla_log::directory::{self, DirectoryLock, Owner};
 use ottla_metadata::config::get_i32;
@@ -229,10 +231,11 @@ impl Node {
             // Before the first log is opened: as long as the marker is there, the disks can be Kafka's again.
             on_disk(config, progress::end).await?;
         }
-        let broker = broker.start().await?;
+        let broker = broker.start(Dispatcher::handler).await?;
         // Nobody else sets it.
         drop(replicas.set(broker.replicas()));
-        broker.attach_to(&console);
+        let (tasks, stop) = broker.tasks();
+        console.attach(&broker.context(), tasks, stop);
         self.kafka = broker.addresses().iter().map(|(name, bound)| advertised(config, name, bound)).collect();
         let broker = self.broker.insert(broker);
         for port in ports.clients {
@@ -283,7 +286,7 @@ impl Node {
     fn end_take_over_later(&mut self, config: &NodeConfig) {
         let Some(controller) = self.controller.clone() else { return };
         let (config, stop) = (config.clone(), self.stop.clone());
-        self.tasks.push(tokio::spawn(async move {
+        self.tasks.push(spawn_once(async move {
             let mut applied = controller.watch_applied();
             let begun = async {
                 while controller.image().cluster_id().is_empty() {
@@ -365,7 +368,7 @@ impl Node {
             .context("gRPC reflection is not available")?;
         let routes = routes.add_service(health).add_service(reflection);
         let _control = control.enter();
-        self.tasks.push(tokio::spawn(self.security.clone().keep_fresh(self.stop.clone())));
+        self.tasks.push(spawn_once(self.security.clone().keep_fresh(self.stop.clone())));
         self.serve_routes(listener, routes, admin, self.stop.clone())?;
         self.health = Some(reporter);
         Ok(())
@@ -390,7 +393,7 @@ impl Node {
     fn claim_later(&mut self, config: &NodeConfig) {
         let Some(controller) = self.controller.clone() else { return };
         let (metadata_dir, node_id, stop) = (config.metadata_dir.clone(), config.node_id, self.stop.clone());
-        self.tasks.push(tokio::spawn(async move {
+        self.tasks.push(spawn_once(async move {
             let mut applied = controller.watch_applied();
             let joined = async { applied.wait_for(|index| *index >= 0).await.is_ok() };
             if stop.run_until_cancelled(joined).await != Some(true) {
@@ -411,7 +414,7 @@ impl Node {
             quotas.apply_image(image, delta);
         };
         let follow = follow_metadata(client, self.id, image, 0, on_image, self.stop.clone());
-        self.tasks.push(tokio::spawn(follow));
+        self.tasks.push(spawn_once(follow));
     }
 
     /// Waits until the cluster lets the node serve.

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use ottla_link::control_runtime::spawn_once;
 use tokio::task::JoinHandle;
 
 /// Runs `serving`, and the tasks that it spawns, on a new thread. The returned task ends when all of them are gone.
@@ -16,5 +17,5 @@ pub(super) fn spawn(
         // Its tasks use the controller, whose files must be closed before the node can start again.
         drop((runtime, done));
     })?;
-    Ok(tokio::spawn(async { drop(ended.await) }))
+    Ok(spawn_once(async { drop(ended.await) }))
 }
