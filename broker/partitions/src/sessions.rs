@@ -351,13 +351,14 @@ async fn run(
         };
         let next_look = wait.next_look(if pass.bytes > 0 { pass.found.len() } else { 0 });
         let until = if pass.is_throttled { deadline.min(Instant::now() + THROTTLED_PAUSE) } else { deadline };
+        let looked_at = pass.found.len();
         if !put_back(shell, pass) {
             continue; // It was not registered until now: what came before that has to be seen.
         }
         turn.take();
         may_wait = shell.interest.woken_between(next_look, until).await || until < deadline;
-        if may_wait && next_look.is_some() {
-            turn = tokio::time::timeout_at(deadline, request.reader.turn_to_look_again()).await.ok();
+        if may_wait {
+            turn = wait.turn_to_look_again(looked_at, deadline).await;
         }
     }
     FetchAnswer { error: ErrorCode::None, session_id: shell.id, partitions: Vec::new(), is_early: false }

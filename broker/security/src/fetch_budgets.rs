@@ -31,7 +31,7 @@ const PARTITIONS_OF_FETCH: usize = 8;
 /// Beyond that, and up to twice as many, each client can have one waiting fetch of this size.
 const AWAITED_PARTITIONS_MIN: usize = 1_000;
 
-/// A waiting fetch looks at so many partitions with too few bytes before it begins to pause.
+/// A waiting fetch looks at so many partitions with too few bytes before it begins to pause, and at so many in vain before it takes turns.
 const PROMPT_LOOKS_MAX: usize = 64;
 
 static AWAITED: LazyLock<Budget> = LazyLock::new(|| Budget::new(AWAITED_PARTITIONS_MAX));
@@ -138,15 +138,6 @@ impl Reader {
         FILES.hold(self, count)
     }
 
-    /// One append can wake thousands of fetches that each find too little in hundreds of partitions. Those of a client look one after the
-    /// other, and let the worker see the sockets in between. No client waits for the turn of another, and a broker needs none.
-    pub async fn turn_to_look_again(self) -> Option<Turn> {
-        static TURNS: LazyLock<Turns> = LazyLock::new(|| Turns::new(Semaphore::MAX_PERMITS, 1));
-        let turn = TURNS.take(&Asker::named(self.0?.client.to_string())).await.ok();
-        tokio::task::yield_now().await;
-        turn
-    }
-
     /// Counts a fetch that is about to wait. `None`: too many wait already, so answer it now.
     pub fn wait_for(self, partitions: usize) -> Option<Wait> {
         let held = match self.0 {
@@ -155,16 +146,43 @@ impl Reader {
             }
             None => None,
         };
-        Some(Wait { _held: held, began: Instant::now(), looks: 0 })
+        Some(Wait { held, began: Instant::now(), looks: 0, looks_after_wakes: None })
     }
 }
 
 /// A fetch that waits.
 #[derive(Debug)]
 pub struct Wait {
-    _held: Option<Held>,
+    /// `None`: it is a broker's.
+    held: Option<Held>,
     began: Instant,
+    /// At partitions with too few bytes.
     looks: usize,
+    /// At any partitions, since the first wake. `None`: nothing has woken it yet.
+    looks_after_wakes: Option<usize>,
+}
+
+/// The turn of a waiting fetch. Drop it before the fetch waits again.
+#[derive(Debug)]
+pub struct Look {
+    _of_client: Turn,
+    _of_user: Option<Turn>,
+}
+
+impl Look {
+    /// A client has one turn at a time, and a user a few. No user waits for the turn of another.
+    async fn take(reader: Keys) -> Option<Self> {
+        static CLIENTS: LazyLock<Turns> = LazyLock::new(|| Turns::new(Semaphore::MAX_PERMITS, 1));
+        static USERS: LazyLock<Turns> = LazyLock::new(Turns::for_waits);
+        let of_client = CLIENTS.take(&Asker::named(reader.client.to_string())).await.ok()?;
+        let of_user = match reader.user {
+            Some(user) => USERS.take(&Asker::named(user.to_string())).await.ok(),
+            None => None,
+        };
+        // Lets the worker see the sockets between two looks.
+        tokio::task::yield_now().await;
+        Some(Self { _of_client: of_client, _of_user: of_user })
+    }
 }
 
 impl Wait {
@@ -173,6 +191,18 @@ impl Wait {
     pub fn next_look(&mut self, partitions: usize) -> Option<Instant> {
         self.looks = self.looks.saturating_add(partitions);
         (partitions > 0 && self.looks > PROMPT_LOOKS_MAX).then(|| Instant::now() + self.began.elapsed() / 4)
+    }
+
+    /// Call this each time that the fetch is woken, with the number of partitions that it looked at before it waited.
+    ///
+    /// One append can wake thousands of fetches that each find too little in hundreds of partitions, or nothing that they may read. Those
+    /// that keep doing so look one after the other. `None`: this one needs no turn, or its deadline has come.
+    pub async fn turn_to_look_again(&mut self, partitions: usize, deadline: Instant) -> Option<Look> {
+        // Every fetch has to look before it waits, so that does not count.
+        let in_vain = self.looks_after_wakes.map_or(0, |looks| looks.saturating_add(partitions.max(1)));
+        self.looks_after_wakes = Some(in_vain);
+        let held = self.held.as_ref().filter(|_| in_vain.max(self.looks) > PROMPT_LOOKS_MAX)?;
+        tokio::time::timeout_at(deadline, Look::take(held.reader)).await.ok()?
     }
 }
 
@@ -186,7 +216,39 @@ impl Drop for Held {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
+
+    #[tokio::test]
+    async fn only_fetches_that_are_woken_in_vain_take_turns_and_more_addresses_give_few_more() {
+        let deadline = Instant::now() + Duration::from_secs(600);
+        let woken_once = async |user: &str, host: usize| {
+            let mut wait = Reader::client(&Principal::user(user), &host.to_string()).wait_for(100).unwrap();
+            assert!(wait.turn_to_look_again(100, deadline).await.is_none());
+            wait
+        };
+        let turn = async |user: &str, host: usize| {
+            let mut wait = woken_once(user, host).await;
+            let others_run = async {
+                for _ in 0..10 {
+                    tokio::task::yield_now().await;
+                }
+            };
+            tokio::select! {
+                biased;
+                look = wait.turn_to_look_again(100, deadline) => Some(look.unwrap()),
+                () = others_run => None,
+            }
+        };
+        let mut looks = vec![turn("eve", 0).await.unwrap()];
+        assert!(turn("eve", 0).await.is_none());
+        for host in 1..100 {
+            looks.extend(turn("eve", host).await);
+        }
+        assert_eq!(looks.len(), 16);
+        assert!(turn("bob", 0).await.is_some());
+    }
 
     #[test]
     fn fetches_wait_only_within_the_share_of_their_client_but_a_newcomer_can() {

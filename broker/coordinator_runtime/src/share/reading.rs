@@ -100,7 +100,7 @@ impl ShareService {
         let mut fetching = Fetching::new(self, fetch);
         let mut found: Vec<SharePartitionAnswer> = Vec::new();
         let session = SessionKey { group_id: fetch.group_id.clone(), member_id: fetch.member_id.clone() };
-        let mut wait = fetch.reader.wait_for(fetch.partitions.len());
+        let (mut wait, mut turn) = (fetch.reader.wait_for(fetch.partitions.len()), None);
         loop {
             // Each lock keeps the member's id, so all of them share the session's copy.
             let Some(member_id) = self.sessions.member_id(&session) else {
@@ -113,15 +113,19 @@ impl ShareService {
             if !found.is_empty() || Instant::now() >= deadline {
                 return Some(found);
             }
-            let next_look =
-                wait.as_mut()?.next_look(if fetch.bytes_min > 1 { fetch.partitions.len() } else { 0 });
+            let wait = wait.as_mut()?;
+            let next_look = wait.next_look(if fetch.bytes_min > 1 { fetch.partitions.len() } else { 0 });
             if fetching.registered.is_empty() && !fetch.partitions.is_empty() {
                 fetching.register();
                 if !fetching.registered.is_empty() {
                     continue; // What came before that has to be seen.
                 }
             }
-            if !fetching.interest.woken_between(next_look, deadline).await {
+            turn.take();
+            if fetching.interest.woken_between(next_look, deadline).await {
+                turn = wait.turn_to_look_again(fetch.partitions.len(), deadline).await;
+            } else if fetch.bytes_min <= 1 {
+                // One that has waited for more bytes looks once more, and takes what there is.
                 return Some(found);
             }
         }

@@ -3,14 +3,17 @@
 use std::time::Duration;
 
 use ottla_coordinator::share_partition::session::{SessionFetch, SessionKey};
-use ottla_coordinator::share_partition::{AcquireMode, Wanted};
+use ottla_coordinator::share_partition::{AcquireMode, SharePartition, Wanted};
 use ottla_coordinator::share_state::StateBatch;
 use ottla_ids::Offset;
-use ottla_link::Grant;
+use ottla_link::{Clock, Grant};
 use ottla_metadata::image::LeaderEpoch;
 use ottla_partitions::Partition;
+use ottla_security::Principal;
+use ottla_security::fetch_budgets::Reader;
 use ottla_security::turns::Asker;
 use ottla_test_images::{TOPIC, image};
+use ottla_wire::records::{BatchBuilder, BatchOptions};
 
 use super::states::StateCoordinator;
 use super::*;
@@ -212,6 +215,86 @@ async fn a_fetch_ends_with_its_session_and_leaves_no_share_partitions_behind() {
     assert_eq!(service.counts().partitions, 0);
     service.fetch(&fetch(Duration::ZERO)).await;
     assert_eq!(service.counts().partitions, 0, "without a session there is nothing to load");
+}
+
+/// Begins a session, and returns a fetch for it.
+fn fetch_in_session(service: &ShareService, partitions: i32, bytes_min: usize, wait: Duration) -> ShareFetch {
+    let topic_id = uuid::Uuid::from(service.replicas.image().topic_by_name(TOPIC).unwrap().id);
+    let partitions: Vec<_> = (0..partitions).map(|index| (topic_id, index)).collect();
+    let begin = SessionFetch {
+        epoch: 0,
+        partitions: &partitions,
+        forgotten: &[],
+        acknowledges: false,
+        connection: 1,
+        owner: "a",
+        user: "a",
+    };
+    service.sessions.fetch(&SessionKey { group_id: "g".into(), member_id: "m".into() }, begin).unwrap();
+    ShareFetch {
+        reader: Reader::client(&Principal::user("with many share fetches"), "10.0.0.1"),
+        caller: Default::default(),
+        group_id: "g".into(),
+        member_id: "m".into(),
+        wait,
+        bytes_min,
+        bytes_max: 1_000,
+        wanted: Wanted { records_max: 1, batch_size: 1, mode: AcquireMode::BatchOptimized },
+        partitions,
+    }
+}
+
+/// A look loads the share-partitions that are missing, which shows that it has happened.
+#[tokio::test]
+async fn a_fetch_that_keeps_finding_too_little_waits_for_its_turn() {
+    for bytes_min in [1, usize::MAX] {
+        let dir = tempfile::tempdir().unwrap();
+        let (replicas, _grant) = led(dir.path());
+        replicas.apply_image(&image(1, 70, 1, (5, 1), &[1]), None);
+        let service = service(replicas);
+        let fetch = fetch_in_session(&service, 70, bytes_min, PATIENCE * 100);
+        let mut another = fetch.reader.wait_for(100).unwrap();
+        another.next_look(100);
+        let turn = another.turn_to_look_again(100, tokio::time::Instant::now() + PATIENCE).await.unwrap();
+        let watch = async {
+            let moment = || tokio::time::sleep(Duration::from_millis(50));
+            let live = service.partitions.all().remove(0);
+            live.wake();
+            moment().await;
+            service.partitions.give_up(&live, ErrorCode::FencedStateEpoch);
+            moment().await;
+            assert_eq!(service.counts().partitions, 69, "waiting for {bytes_min} bytes");
+            drop(turn);
+            while service.counts().partitions < 70 {
+                moment().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = service.fetch(&fetch) => panic!("there are no records"),
+            ended = tokio::time::timeout(PATIENCE, watch) => ended.unwrap(),
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_fetch_that_has_waited_for_more_bytes_in_vain_gets_what_there_is() {
+    let dir = tempfile::tempdir().unwrap();
+    let (replicas, _grant) = led(dir.path());
+    replicas.apply_image(&image(1, 1, 1, (5, 1), &[1]), None);
+    // The follower holds up the high watermark until it has lagged for a millisecond.
+    tokio::time::sleep(Duration::from_millis(5)).await;
+    let mut batch = BatchBuilder::new(BatchOptions::default());
+    batch.add(Clock::wall_ms(), None, Some(b"value"), &[]).unwrap();
+    let replica = replicas.by_name(TOPIC, 0).unwrap();
+    replica.as_leader().append(batch.finish().unwrap(), 1, Clock::wall_ms()).unwrap();
+    assert_eq!(replica.high_watermark(), Offset(1));
+    let service = service(replicas);
+    let fetch = fetch_in_session(&service, 1, 1_000, Duration::from_millis(200));
+    service.fetch(&ShareFetch { wait: Duration::ZERO, ..fetch.clone() }).await;
+    service.partitions.all()[0].lock().machine = SharePartition::restore(ShareLimits::default(), 0, &[]).ok();
+    let found = service.fetch(&fetch).await.unwrap();
+    assert_eq!(found.iter().map(|answer| answer.acquired.len()).collect::<Vec<_>>(), [1]);
 }
 
 #[tokio::test]

@@ -547,3 +547,44 @@ async fn fetches_that_keep_finding_too_little_look_one_after_the_other() {
         () = watch => {}
     }
 }
+
+/// A consumer that reads only committed records gets the same from a partition with an open transaction: a wake, and no bytes.
+#[tokio::test]
+async fn a_fetch_that_keeps_finding_nothing_waits_for_its_turn() {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    let node = node(&[1]);
+    node.manager.apply_image(&image(1, 70, 1, (5, 0), &[1]), None);
+    let asked: Vec<_> = (0..70).map(|index| (index, 0)).collect();
+    let reader = ottla_security::fetch_budgets::Reader::client(&Principal::anonymous(), "10.0.0.8");
+    let mut another = reader.wait_for(100).unwrap();
+    another.next_look(100);
+    let turn = another.turn_to_look_again(100, tokio::time::Instant::now() + Duration::from_secs(600)).await;
+    let looks = Arc::new(AtomicUsize::new(0));
+    let counted = Arc::clone(&looks);
+    let permits = crate::Permits::new(move |_| {
+        counted.fetch_add(1, Ordering::Relaxed);
+        Ok(())
+    });
+    let request =
+        FetchRequest { wait_ms_max: 600_000, reader, permits: Some(permits), ..request((0, -1), &asked) };
+    let looks_in_a_while = async || {
+        for _ in 0..10 {
+            tokio::task::yield_now().await;
+        }
+        looks.swap(0, Ordering::Relaxed)
+    };
+    let watch = async {
+        looks_in_a_while().await;
+        for expected in [70, 0] {
+            node.partition(0).locked(|state, wakes| state.waiting.wake_fetches(wakes));
+            assert_eq!(looks_in_a_while().await, expected);
+        }
+        drop(turn);
+        assert_eq!(looks_in_a_while().await, 70);
+    };
+    tokio::select! {
+        biased;
+        _ = node.sessions.fetch(&node.manager, request) => panic!("there are no records"),
+        () = watch => {}
+    }
+}
