@@ -25,6 +25,7 @@ use uuid::Uuid;
 use crate::manager::ReplicaManager;
 use crate::partition::Partition;
 use crate::partition::read::{FetchPartition, FetchResult, FetchingReplica, Isolation};
+use crate::rules::BATCH_BYTES_MAX;
 use crate::shared::PartitionId;
 use crate::waiter::{FetchInterest, InterestKind};
 
@@ -384,7 +385,7 @@ fn look(
     let mut pass = Pass { found: Vec::new(), bytes: 0, is_urgent: false, is_throttled: false };
     let mut without_room = Vec::new();
     let mut files_left = request.reader.files_left();
-    let mut began = None;
+    let (mut began, mut used_bytes) = (None, 0);
     for count in 1..=inner.session.active_count() {
         let Some(slot) = inner.session.take_active() else { break };
         if count % LOOKS_PER_CLOCK_READ == 0
@@ -394,13 +395,13 @@ fn look(
             files_left = 0;
         }
         let is_out_of_files = files_left == 0;
-        if is_out_of_files || (pass.bytes >= request.bytes_max && pass.bytes > 0) {
+        if is_out_of_files || (used_bytes >= request.bytes_max && used_bytes > 0) {
             without_room.push(slot);
             if !is_full {
                 continue; // A full answer names every partition, also without records.
             }
         }
-        let bytes_so_far = if is_out_of_files { usize::MAX } else { pass.bytes };
+        let bytes_so_far = if is_out_of_files { usize::MAX } else { used_bytes };
         let result = look_at(manager, request, shell, &mut inner, slot, bytes_so_far);
         files_left = files_left.saturating_sub(usize::from(result.slice.is_some()));
         // No append may ever come that would mark the partition again. Only the first records of an answer may be of any size.
@@ -412,6 +413,7 @@ fn look(
         let said = summary(&result);
         if inner.session.has_news(slot, &said) {
             pass.bytes += said.records_bytes;
+            used_bytes += room_taken(request, &inner, slot, said.records_bytes);
             pass.is_urgent |= said.error_code != 0 || said.must_tell;
             pass.found.push((slot, result));
         }
@@ -420,6 +422,20 @@ fn look(
     pass.is_urgent |= files_left == 0 && pass.bytes > 0;
     inner.session.put_back(&without_room);
     Some(pass)
+}
+
+/// How much of an answer's room these records take.
+///
+/// The first batch can exceed the request's limits. For a follower, it then takes next to no room: otherwise, other users' small batches
+/// would wait for one such answer for each partition with large ones. The limit on `bytes_max` keeps the sum below what a follower accepts.
+fn room_taken(request: &FetchRequest, inner: &Inner, slot: u32, records_bytes: usize) -> usize {
+    if request.replica.is_none() || request.bytes_max > BATCH_BYTES_MAX / 2 {
+        return records_bytes;
+    }
+    let of_partition =
+        inner.session.slot(slot).and_then(|asked| usize::try_from(asked.request.bytes_max).ok());
+    // Not 0, because the next batch would be the first one again.
+    if records_bytes > of_partition.unwrap_or(0).min(request.bytes_max) { 1 } else { records_bytes }
 }
 
 fn look_at(

@@ -588,3 +588,22 @@ async fn a_fetch_that_keeps_finding_nothing_waits_for_its_turn() {
         () = watch => {}
     }
 }
+
+#[tokio::test]
+async fn a_follower_gets_small_batches_beside_one_that_exceeds_its_limits() {
+    let node = node(&[1]);
+    node.manager.apply_image(&image(1, 4, 1, (5, 0), &[1]), None);
+    for index in 0..3 {
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.add(Clock::wall_ms(), None, Some(&[0; 5_000]), &[]).unwrap();
+        node.partition(index).as_leader().append(builder.finish().unwrap(), 1, Clock::wall_ms()).unwrap();
+    }
+    node.produce(3);
+    let follower = FetchingReplica { broker_id: BrokerId(2), broker_epoch: BrokerEpoch(20) };
+    for (replica, gets_small) in [(Some(follower), true), (None, false)] {
+        let all = request((0, -1), &[(0, 0), (1, 0), (2, 0), (3, 0)]);
+        let answer =
+            node.sessions.fetch(&node.manager, FetchRequest { replica, bytes_max: 1_000, ..all }).await;
+        assert_eq!(indexes(&answer), [(0, true), (1, false), (2, false), (3, gets_small)]);
+    }
+}
