@@ -1,14 +1,19 @@
 //! Compacts the logs whose policy asks for it: `log.cleaner.threads` passes at a time, each for one log.
 //!
-//! Logs take turns in the order in which they became due, so no setting of a topic can keep the others from being compacted. Among
-//! those that became due together, the ones that have reached `max.compaction.lag.ms` come first, then the largest uncompacted
-//! part. A pass reads and writes without the partition's lock and takes it only to rename files. If a log cannot be
+//! Topics take turns by the time that their passes take, and logs in the order in which they became due. So no setting of a topic can
+//! keep the others from being compacted. Among logs that became due together, the ones that have reached `max.compaction.lag.ms` come
+//! first, then the largest uncompacted part.
+//!
+//! A pass that is slow for its bytes stops, just as when the broker stops. Its log then takes turns with the other slow logs, which have
+//! as many threads of their own and are never stopped. It comes back after a pass that was not slow.
+//!
+//! A pass reads and writes without the partition's lock and takes it only to rename files. If a log cannot be
 //! compacted, the broker logs its name, counts it and does not try again until it restarts. The other logs are still compacted.
 
 use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use ottla_ids::Offset;
@@ -20,14 +25,23 @@ use ottla_log::compaction::{
 };
 use ottla_log::directory;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::cleaner_time::{PASS_MS_FREE, PassTime, TopicTimes};
 use crate::directories::log_dir::LogDir;
 use crate::manager::ReplicaManager;
 use crate::options::CleanerOptions;
 use crate::partition::Partition;
 use crate::shared::PartitionId;
+
+/// Which logs a thread compacts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Lane {
+    Ordinary,
+    Slow,
+}
 
 /// What the passes share.
 #[derive(Debug, Default)]
@@ -36,7 +50,10 @@ struct Progress {
     first_dirty: HashMap<PartitionId, Offset>,
     at_work: HashSet<PartitionId>,
     uncleanable: HashSet<PartitionId>,
+    /// The logs of [`Lane::Slow`].
+    slow: HashSet<PartitionId>,
     queue: Queue,
+    slow_queue: Queue,
 }
 
 impl Progress {
@@ -45,12 +62,26 @@ impl Progress {
         let is_here = |id: &PartitionId| manager.by_id(*id).is_some();
         self.first_dirty.retain(|id, _| is_here(id));
         self.uncleanable.retain(is_here);
-        self.queue.waiting.retain(|id, _| is_here(id));
-        self.queue.interrupted.retain(is_here);
+        self.slow.retain(is_here);
+        for queue in [&mut self.queue, &mut self.slow_queue] {
+            queue.waiting.retain(|id, _| is_here(id));
+            queue.interrupted.retain(is_here);
+        }
+    }
+
+    fn lane_of(&self, id: PartitionId) -> Lane {
+        if self.slow.contains(&id) { Lane::Slow } else { Lane::Ordinary }
+    }
+
+    fn queue(&mut self, lane: Lane) -> &mut Queue {
+        match lane {
+            Lane::Ordinary => &mut self.queue,
+            Lane::Slow => &mut self.slow_queue,
+        }
     }
 }
 
-/// The order of the logs that are due. A log waits for at most one pass of each of the others.
+/// The order of the logs that are due.
 #[derive(Debug, Default)]
 struct Queue {
     /// Counts the choices.
@@ -59,15 +90,18 @@ struct Queue {
     waiting: HashMap<PartitionId, u64>,
     /// Logs whose last pass has ended early, since the last pause for that reason.
     interrupted: HashSet<PartitionId>,
+    times: TopicTimes,
 }
 
 impl Queue {
     /// Takes the next one out of all logs that are due now. If it is due again after its pass, it goes to the end.
     fn take(&mut self, due: &[(PartitionId, Cleanable)]) -> Option<usize> {
         self.round += 1;
+        self.times.share_among(due.iter().map(|(id, _)| id.topic_id).collect::<HashSet<_>>().len());
+        let ahead_ms = |id: &PartitionId| self.times.ahead_ms(id.topic_id);
         let since = |id: &PartitionId| self.waiting.get(id).copied().unwrap_or(self.round);
         let (at, (next, _)) = due.iter().enumerate().min_by(|(_, (id, log)), (_, (other_id, other))| {
-            let by_wait = since(id).cmp(&since(other_id));
+            let by_wait = (ahead_ms(id), since(id)).cmp(&(ahead_ms(other_id), since(other_id)));
             by_wait.then(other.must.cmp(&log.must)).then(other.ratio.total_cmp(&log.ratio))
         })?;
         let waiting = due.iter().filter(|(id, _)| id != next).map(|(id, _)| (*id, since(id))).collect();
@@ -90,25 +124,25 @@ struct Cleaner {
     manager: Arc<ReplicaManager>,
     options: CleanerOptions,
     progress: Mutex<Progress>,
+    /// See [`PASS_MS_FREE`].
+    pass_ms_free: u64,
+    /// Of both lanes. They share `log.cleaner.io.max.bytes.per.second`.
+    running_passes: AtomicUsize,
+    new_slow_log: Notify,
     stop: CancellationToken,
 }
 
 /// Starts the passes.
 pub(crate) fn start(manager: &Arc<ReplicaManager>, tracker: &TaskTracker, stop: &CancellationToken) {
-    let options = manager.shared().options.cleaner.clone();
-    if !options.enable {
+    if !manager.shared().options.cleaner.enable {
         return;
     }
-    let cleaner = Arc::new(Cleaner {
-        manager: Arc::clone(manager),
-        progress: Mutex::default(),
-        stop: stop.clone(),
-        options,
-    });
+    let cleaner = Arc::new(Cleaner::new(Arc::clone(manager), stop.clone()));
     let checkpoints = read_checkpoints(manager);
     let checkpoints = Arc::new(Mutex::new(checkpoints));
     for _ in 0..cleaner.options.threads {
-        tracker.spawn(run(Arc::clone(&cleaner), Arc::clone(&checkpoints)));
+        tracker.spawn(run(Arc::clone(&cleaner), Lane::Ordinary, Arc::clone(&checkpoints)));
+        tracker.spawn(run(Arc::clone(&cleaner), Lane::Slow, Arc::clone(&checkpoints)));
     }
 }
 
@@ -129,13 +163,18 @@ fn read_checkpoints(manager: &ReplicaManager) -> ByName {
     entries
 }
 
-async fn run(cleaner: Arc<Cleaner>, names: Arc<Mutex<ByName>>) {
+async fn run(cleaner: Arc<Cleaner>, lane: Lane, names: Arc<Mutex<ByName>>) {
     let share = cleaner.options.dedupe_buffer_bytes / cleaner.options.threads.max(1);
     let mut map = OffsetMap::with_budget(share);
+    // Most brokers never have a slow log, and then do not look for one.
+    if lane == Lane::Slow && cleaner.stop.run_until_cancelled(cleaner.new_slow_log.notified()).await.is_none()
+    {
+        return;
+    }
     loop {
         let (working, known) = (Arc::clone(&cleaner), Arc::clone(&names));
         let pass = on_disk(move || {
-            let has_worked = working.pass(&mut map, &known);
+            let has_worked = working.pass(lane, &mut map, &known);
             (map, has_worked)
         });
         let has_worked;
@@ -152,24 +191,55 @@ async fn run(cleaner: Arc<Cleaner>, names: Arc<Mutex<ByName>>) {
         tokio::select! {
             () = cleaner.stop.cancelled() => return,
             () = tokio::time::sleep(pause) => {}
+            () = cleaner.new_slow_log.notified(), if lane == Lane::Slow => {}
         }
     }
 }
 
 impl Cleaner {
+    fn new(manager: Arc<ReplicaManager>, stop: CancellationToken) -> Self {
+        Self {
+            options: manager.shared().options.cleaner.clone(),
+            manager,
+            progress: Mutex::default(),
+            pass_ms_free: PASS_MS_FREE,
+            running_passes: AtomicUsize::new(0),
+            new_slow_log: Notify::new(),
+            stop,
+        }
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.manager.shared().grant.clock().monotonic_ms()
+    }
+
     /// Compacts the next log; false if a pause is to follow.
-    fn pass(&self, map: &mut OffsetMap, names: &Mutex<ByName>) -> bool {
-        let Some((partition, first_dirty)) = self.choose(names) else { return false };
+    fn pass(&self, lane: Lane, map: &mut OffsetMap, names: &Mutex<ByName>) -> bool {
+        let Some((partition, first_dirty)) = self.choose(lane, names) else { return false };
         let id = partition.id();
         let log_dir = partition.log_dir();
-        let outcome = self.compact(&partition, first_dirty, map);
+        let began_ms = self.now_ms();
+        let mut time = PassTime::new(began_ms, self.pass_ms_free);
+        self.running_passes.fetch_add(1, Ordering::Relaxed);
+        let outcome = self.compact(&partition, first_dirty, map, lane, &mut time);
+        self.running_passes.fetch_sub(1, Ordering::Relaxed);
+        let ended_ms = self.now_ms();
         let mut progress = self.progress.lock();
         progress.at_work.remove(&id);
+        progress.queue(lane).times.count(id.topic_id, ended_ms.saturating_sub(began_ms));
+        if time.is_slow(ended_ms) {
+            progress.slow.insert(id);
+            if lane == Lane::Ordinary {
+                self.new_slow_log.notify_one();
+            }
+        } else if matches!(outcome, Ok(Some(_))) {
+            progress.slow.remove(&id);
+        }
         let counters = &self.manager.shared().counters;
         match outcome {
             Ok(Some((next, report))) => {
                 progress.first_dirty.insert(id, next);
-                progress.queue.interrupted.remove(&id);
+                progress.queue(lane).interrupted.remove(&id);
                 counters.compactions.add(1);
                 counters.compacted_bytes.add(usize::try_from(report.bytes_read).unwrap_or(usize::MAX));
                 tracing::debug!(
@@ -177,8 +247,8 @@ impl Cleaner {
                     written = report.bytes_written, keys = report.keys, "compacted"
                 );
             }
-            Ok(None) | Err(CompactionError::Superseded) => return progress.queue.goes_on_after(id),
-            Err(CompactionError::Stopped) => return false,
+            Ok(None) | Err(CompactionError::Superseded) => return progress.queue(lane).goes_on_after(id),
+            Err(CompactionError::Stopped) => return !self.stop.is_cancelled(),
             Err(CompactionError::Log(error)) if error.is_fatal() => {
                 // It may have left the log in between, or tell of the disk.
                 partition.note_fault(&log_dir, &error);
@@ -202,7 +272,7 @@ impl Cleaner {
         true
     }
 
-    fn choose(&self, names: &Mutex<ByName>) -> Option<(Arc<Partition>, Option<Offset>)> {
+    fn choose(&self, lane: Lane, names: &Mutex<ByName>) -> Option<(Arc<Partition>, Option<Offset>)> {
         if !self.manager.cleans_up() {
             return None;
         }
@@ -213,6 +283,7 @@ impl Cleaner {
         for partition in self.manager.partitions() {
             let id = partition.id();
             if !partition.rules().compacts()
+                || progress.lane_of(id) != lane
                 || progress.at_work.contains(&id)
                 || progress.uncleanable.contains(&id)
             {
@@ -238,7 +309,7 @@ impl Cleaner {
             due.push((id, cleanable));
             partitions.push((partition, first_dirty));
         }
-        let (partition, first_dirty) = partitions.swap_remove(progress.queue.take(&due)?);
+        let (partition, first_dirty) = partitions.swap_remove(progress.queue(lane).take(&due)?);
         progress.at_work.insert(partition.id());
         Some((partition, first_dirty))
     }
@@ -248,29 +319,32 @@ impl Cleaner {
         partition: &Partition,
         first_dirty: Option<Offset>,
         map: &mut OffsetMap,
+        lane: Lane,
+        time: &mut PassTime,
     ) -> Result<Option<(Offset, CompactionReport)>, CompactionError> {
         let Some(mut plan) = Self::plan(partition, first_dirty)? else { return Ok(None) };
         if !self.manager.has_all_in_sync(partition.id()) {
             plan.wait_for_replica();
         }
         let began = Instant::now();
-        let bytes_done = AtomicI64::new(0);
-        #[allow(clippy::cast_precision_loss, reason = "threads are few; a rate needs no last digit")]
-        let threads = self.options.threads.max(1) as f64;
         let number = |name: &str| self.manager.own_value(name, |text| text.parse::<f64>().ok());
         let rate = number("log.cleaner.io.max.bytes.per.second")
             .filter(|rate| *rate > 0.0)
-            .unwrap_or(self.options.io_bytes_per_second_max)
-            / threads;
+            .unwrap_or(self.options.io_bytes_per_second_max);
+        // The bytes of all passes that have shared the rate with this one, if they were as fast.
+        let mut done = 0_u64;
         let mut throttle = |bytes: u64| {
-            let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
-            let done = bytes_done.fetch_add(bytes, Ordering::Relaxed).saturating_add(bytes);
+            let passes = self.running_passes.load(Ordering::Relaxed).max(self.options.threads);
+            done = done.saturating_add(bytes.saturating_mul(passes as u64));
             #[allow(clippy::cast_precision_loss, reason = "a pause needs no last digit")]
             let due = done as f64 / rate - began.elapsed().as_secs_f64();
             if due > 0.001 {
+                let paused_at_ms = self.now_ms();
                 std::thread::sleep(Duration::from_secs_f64(due.min(1.0)));
+                time.leave_out(self.now_ms().saturating_sub(paused_at_ms));
             }
-            !self.stop.is_cancelled()
+            time.count(bytes);
+            !self.stop.is_cancelled() && (lane == Lane::Slow || !time.is_slow(self.now_ms()))
         };
         let mut swap = |group| {
             let old = Self::swap(partition, group)?;
@@ -337,6 +411,8 @@ impl Cleaner {
 
 #[cfg(test)]
 mod tests {
+    use ottla_wire::records::{BatchBuilder, BatchOptions};
+
     use super::*;
 
     fn id(index: i32) -> PartitionId {
@@ -363,6 +439,74 @@ mod tests {
     }
 
     #[test]
+    fn topics_share_the_time_however_many_logs_they_have() {
+        let of_bob = |index| (PartitionId { topic_id: uuid::Uuid::max(), index }, log(0, false, 0.6).1);
+        let due: Vec<_> = (0..100).map(|index| log(index, true, 1.0)).chain((0..2).map(of_bob)).collect();
+        let (mut queue, mut passes) = (Queue::default(), [0; 2]);
+        for _ in 0..1_010 {
+            let at = queue.take(&due).unwrap();
+            queue.times.count(due[at].0.topic_id, if at < 100 { 1_000 } else { 10 });
+            passes[usize::from(at >= 100)] += 1;
+        }
+        assert!((5..=15).contains(&passes[0]), "{passes:?}");
+    }
+
+    #[test]
+    fn a_topic_that_is_ahead_gets_its_turn_although_new_topics_keep_coming() {
+        let mut queue = Queue::default();
+        queue.times.count(id(0).topic_id, 1_000);
+        let is_its_turn = |number| {
+            let topic_id = uuid::Uuid::from_u128(number);
+            let due = [log(0, false, 0.6), (PartitionId { topic_id, index: 0 }, log(0, true, 1.0).1)];
+            let at = queue.take(&due).unwrap();
+            queue.times.count(due[at].0.topic_id, 100);
+            at == 0
+        };
+        assert_eq!((1..100).position(is_its_turn), Some(20));
+    }
+
+    #[tokio::test]
+    async fn a_slow_log_is_compacted_apart_from_the_others_until_it_is_fast_again() {
+        let directory = tempfile::tempdir().unwrap();
+        let options = crate::ReplicaOptions::new(ottla_ids::BrokerId(1), vec![directory.path().to_owned()]);
+        let properties = [
+            ("log.cleanup.policy", "compact"),
+            ("log.roll.ms", "1"),
+            ("log.cleaner.min.cleanable.ratio", "0"),
+        ];
+        let properties = properties.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let grant = Arc::new(ottla_link::Grant::new());
+        grant.renew_lease(u64::MAX);
+        let manager = ReplicaManager::open(options, Arc::new(properties.into()), grant).unwrap();
+        manager.apply_image(&ottla_test_images::image(1, 1, 1, (5, 0), &[1]), None);
+        let mut times_ms = (Clock::wall_ms() - 60_000..).step_by(1_000);
+        let mut write = || {
+            for time_ms in times_ms.by_ref().take(4) {
+                let mut batch = BatchBuilder::new(BatchOptions::default());
+                batch.add(time_ms, Some(b"key"), Some(b"value"), &[]).unwrap();
+                manager.partitions()[0].as_leader().append(batch.finish().unwrap(), 1, time_ms).unwrap();
+            }
+        };
+        let pass = |cleaner: &Cleaner, lane| {
+            let has_worked = cleaner.pass(lane, &mut OffsetMap::with_budget(1_000), &Mutex::default());
+            (has_worked, manager.shared().counters.compactions.get())
+        };
+        let mut cleaner = Cleaner::new(Arc::clone(&manager), CancellationToken::new());
+        cleaner.pass_ms_free = 0;
+        write();
+        assert_eq!(pass(&cleaner, Lane::Slow), (false, 0));
+        assert_eq!(pass(&cleaner, Lane::Ordinary), (true, 0), "it stops, and the next log follows at once");
+        assert_eq!(pass(&cleaner, Lane::Ordinary), (false, 0));
+        assert_eq!(pass(&cleaner, Lane::Slow), (true, 1));
+        cleaner.pass_ms_free = u64::MAX;
+        write();
+        assert_eq!(pass(&cleaner, Lane::Ordinary), (false, 1));
+        assert_eq!(pass(&cleaner, Lane::Slow), (true, 2));
+        write();
+        assert_eq!(pass(&cleaner, Lane::Ordinary), (true, 3));
+    }
+
+    #[test]
     fn interrupted_passes_cause_one_pause_for_all_logs() {
         let mut queue = Queue::default();
         let goes_on = [0, 1, 2, 0, 1, 2].map(|index| queue.goes_on_after(id(index)));
@@ -373,28 +517,30 @@ mod tests {
     fn the_logs_of_a_deleted_topic_are_forgotten() {
         let directory = tempfile::tempdir().unwrap();
         let options = crate::ReplicaOptions::new(ottla_ids::BrokerId(1), vec![directory.path().to_owned()]);
-        let cleaner = Cleaner {
-            options: options.cleaner.clone(),
-            manager: ReplicaManager::open(options, Arc::default(), Arc::new(ottla_link::Grant::new()))
-                .unwrap(),
-            progress: Mutex::default(),
-            stop: CancellationToken::new(),
-        };
+        let manager =
+            ReplicaManager::open(options, Arc::default(), Arc::new(ottla_link::Grant::new())).unwrap();
+        let cleaner = Cleaner::new(manager, CancellationToken::new());
         cleaner.manager.apply_image(&ottla_test_images::image(1, 1, 1, (5, 0), &[1]), None);
         let id = cleaner.manager.partitions()[0].id();
         *cleaner.progress.lock() = Progress {
             first_dirty: HashMap::from([(id, Offset(1))]),
             uncleanable: HashSet::from([id]),
-            queue: Queue { round: 1, waiting: HashMap::from([(id, 1)]), interrupted: HashSet::from([id]) },
+            slow: HashSet::from([id]),
+            queue: Queue {
+                round: 1,
+                waiting: HashMap::from([(id, 1)]),
+                interrupted: HashSet::from([id]),
+                ..Queue::default()
+            },
             ..Progress::default()
         };
         let remembered = || {
-            cleaner.choose(&Mutex::default());
-            let Progress { first_dirty, uncleanable, queue, .. } = &*cleaner.progress.lock();
-            [first_dirty.len(), uncleanable.len(), queue.waiting.len(), queue.interrupted.len()]
+            cleaner.choose(Lane::Ordinary, &Mutex::default());
+            let Progress { first_dirty, uncleanable, slow, queue, .. } = &*cleaner.progress.lock();
+            [first_dirty.len(), uncleanable.len(), slow.len(), queue.waiting.len(), queue.interrupted.len()]
         };
-        assert_eq!(remembered(), [1; 4]);
+        assert_eq!(remembered(), [1; 5]);
         cleaner.manager.apply_image(&Arc::default(), None);
-        assert_eq!(remembered(), [0; 4]);
+        assert_eq!(remembered(), [0; 5]);
     }
 }

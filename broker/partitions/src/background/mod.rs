@@ -1,11 +1,13 @@
 //! Periodic work for all partitions: one task each for lag, checkpoints, retention and deletion, and for the group commit of
 //! `flush.messages=1`. Disk work runs on blocking threads, and each log directory has its own tasks for it, so that a disk that hangs
-//! does not stop the work on the others. `cleaner` compacts logs, and `first_flush` flushes new ones.
+//! does not stop the work on the others. `cleaner` compacts logs, `cleaner_time` measures its passes, and `first_flush` flushes new
+//! logs.
 //!
 //! The timers that run every few seconds skip the partitions that sleep (`partition/sleep.rs`). Retention, compaction and the checkpoint
 //! of recovery points run more rarely, and look at all partitions.
 
 mod cleaner;
+mod cleaner_time;
 pub(crate) mod first_flush;
 
 use std::collections::HashMap;
