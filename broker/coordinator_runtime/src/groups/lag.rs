@@ -20,6 +20,10 @@ const LAG_INTERVAL: Duration = Duration::from_secs(15);
 /// Largest number of group partitions in the metrics; another metric counts those that are left out. Each one costs the monitoring
 /// system memory.
 const SERIES_MAX: usize = 10_000;
+/// Each series repeats its group's ID, which can have 8 KiB. IDs that are longer than this share [`LONG_IDS_BYTES_MAX`].
+const SHORT_ID_BYTES_MAX: usize = 255;
+/// Bytes of long IDs, counted once for each partition.
+const LONG_IDS_BYTES_MAX: usize = 1 << 20;
 /// Kafka's name of the end.
 const LATEST: i64 = -1;
 /// An ordinary client asks.
@@ -45,6 +49,27 @@ struct Shown {
     /// By group, topic and partition: records behind.
     partitions: BTreeMap<(Text, Text, i32), i64>,
     omitted: usize,
+}
+
+/// What the metrics still have room for.
+struct Room {
+    series: usize,
+    long_ids_bytes: usize,
+}
+
+impl Room {
+    const ALL: Self = Self { series: SERIES_MAX, long_ids_bytes: LONG_IDS_BYTES_MAX };
+
+    /// Returns how many of a group's partitions are shown.
+    fn take(&mut self, group: &str, partitions: usize) -> usize {
+        let mut shown = partitions.min(self.series);
+        if group.len() > SHORT_ID_BYTES_MAX {
+            shown = shown.min(self.long_ids_bytes / group.len());
+            self.long_ids_bytes -= shown * group.len();
+        }
+        self.series -= shown;
+        shown
+    }
 }
 
 impl GroupService {
@@ -76,14 +101,14 @@ impl GroupService {
 
     fn positions(&self) -> (Vec<Position>, usize) {
         let shards = self.shards.all();
-        let (mut positions, mut omitted) = (Vec::new(), 0);
+        let (mut positions, mut omitted, mut room) = (Vec::new(), 0, Room::ALL);
         for shard in shards {
             // One that is loading has nothing to say yet.
             let _ = shard.query(|machine| {
                 for (group, durable) in machine.durable().groups() {
-                    let room = SERIES_MAX.saturating_sub(positions.len());
-                    omitted += durable.offsets.len().saturating_sub(room);
-                    positions.extend(durable.offsets.iter().take(room).map(|(key, committed)| {
+                    let shown = room.take(group, durable.offsets.len());
+                    omitted += durable.offsets.len() - shown;
+                    positions.extend(durable.offsets.iter().take(shown).map(|(key, committed)| {
                         (group.clone(), key.topic.clone(), key.partition, committed.offset)
                     }));
                 }
@@ -201,6 +226,13 @@ async fn ask(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn groups_with_long_ids_neither_fill_the_page_nor_keep_others_out() {
+        let (mut room, long) = (Room::ALL, "g".repeat(8_192));
+        assert_eq!((0..24_000).map(|_| room.take(&long, 1)).sum::<usize>(), 128);
+        assert_eq!([room.take("short", 9_000), room.take("short", 9_000)], [9_000, 872]);
+    }
 
     #[test]
     fn lag_is_shown_by_partition_and_in_all_where_the_end_is_known() {
