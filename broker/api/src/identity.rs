@@ -10,7 +10,7 @@ use ottla_wire::between_brokers::Sender;
 use crate::authorization::Access;
 use crate::context::BrokerContext;
 
-/// Who a client is. Create one only for a client that a Kafka listener would let in too.
+/// Who a client is. Create one only for a client that a Kafka listener would let in too, or check its rights yourself.
 #[derive(Debug, Clone)]
 pub struct Identity {
     /// For ACLs and quotas.

@@ -19,7 +19,7 @@ use ottla_wire::header::RequestHeader;
 use super::{Answer, Client, Dispatcher, Response};
 
 /// What clients can do over HTTP. Nothing here changes who may do what.
-const RELAYED: [ApiKey; 16] = [
+const RELAYED: [ApiKey; 17] = [
     ApiKey::Metadata,
     ApiKey::Produce,
     ApiKey::Fetch,
@@ -31,6 +31,7 @@ const RELAYED: [ApiKey; 16] = [
     ApiKey::SyncGroup,
     ApiKey::Heartbeat,
     ApiKey::LeaveGroup,
+    ApiKey::ListGroups,
     ApiKey::ConsumerGroupHeartbeat,
     ApiKey::InitProducerId,
     ApiKey::DescribeConfigs,

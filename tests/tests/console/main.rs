@@ -406,6 +406,19 @@ fn users_of_the_listeners_do_what_rules_allow() {
         as_user(port, "alice:alice-secret", method, path, body)
     };
     alice("GET", "/topics/open/messages", None).ok();
+    // Brokers are asked for groups in the caller's name, so a longer name makes a longer request.
+    let bytes_to_list_groups = |login: &str| {
+        let received = || {
+            let page = String::from_utf8(call(port, "GET", "/metrics", &[], None).body).unwrap();
+            let series = "ottla_request_bytes_total{api=\"ListGroups\"} ";
+            page.lines().find_map(|line| line.strip_prefix(series)?.parse::<usize>().ok()).unwrap_or(0)
+        };
+        let before = received();
+        assert_eq!(as_user(port, login, "GET", "/groups", None).ok()["silent"], json!([]));
+        let counted = || Ok(Some(received() - before).filter(|bytes| *bytes > 0));
+        eventually(Duration::from_secs(20), "the request is counted", counted).unwrap()
+    };
+    assert!(bytes_to_list_groups("alice:alice-secret") > bytes_to_list_groups("bob:bob-secret"));
     for (method, path, body) in [
         ("GET", "/topics/hidden", None),
         ("GET", "/topics/hidden/messages", None),

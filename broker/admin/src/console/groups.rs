@@ -9,10 +9,14 @@ use axum::extract::{Path, State};
 use futures_util::future::join_all;
 use ottla_api::authorization::{Access, Operation, Resource};
 use ottla_api::context::BrokerContext;
+use ottla_api::hang_ups::outlive_caller;
+use ottla_api::identity::Identity;
 use ottla_coordinator_runtime::share::dead_letter_topic;
+use ottla_link::control_runtime::aside;
 use ottla_metadata::internal_topics::CONSUMER_OFFSETS;
+use ottla_security::turns::Asker;
 use ottla_wire::error_code::ErrorCode;
-use ottla_wire::messages::{DeleteGroupsRequest, ListGroupsRequest};
+use ottla_wire::messages::{DeleteGroupsRequest, ListGroupsRequest, ListGroupsResponse};
 use ottla_wire::text::Text;
 use serde_json::{Value, json};
 
@@ -22,6 +26,8 @@ use super::group_details::{self, ASSIGNED_MAX, Detail, NAME_BYTES_MAX, shortened
 use super::login::Caller;
 use super::offsets::{LATEST, Offsets, Partitions, living};
 use super::parameters::{PAGE_SIZE_MAX, Parameters};
+use super::peers::TIMEOUT;
+use crate::operations::TURN;
 
 /// The version that tells types of groups.
 const LIST_GROUPS_VERSION: i16 = 5;
@@ -64,25 +70,23 @@ pub(super) async fn list(
     let context = console.context()?;
     let access = caller.access(&console);
     let sees_all = access.has_cluster(Operation::Describe);
-    let (mut found, silent) = console.listed_groups(context).await;
-    found.retain(|group| {
+    let is_wanted = |group: &Listed| {
         (search.is_empty() || group.id.to_lowercase().contains(&search))
             && state.is_none_or(|state| group.state.eq_ignore_ascii_case(state))
             && kind.is_none_or(|kind| group.kind.eq_ignore_ascii_case(kind))
             && (sees_all || access.sees(Operation::Describe, Resource::Group, &group.id))
-    });
-    found.sort_by(|one, other| one.id.cmp(&other.id));
+    };
+    let (mut found, silent) = console.listed_groups(context, &caller, is_wanted).await;
     let needs_details = matches!(sort, "members" | "lag");
     if needs_details && found.len() > SORTED_BY_LAG_MAX {
         sort = "name";
     }
     if !needs_details {
-        let key = |group: &Listed| match sort {
-            "state" => group.state.clone(),
-            "type" => group.kind.clone(),
-            _ => group.id.clone(),
-        };
-        found.sort_by_key(key);
+        match sort {
+            "state" => found.sort_by(|one, other| one.state.cmp(&other.state)),
+            "type" => found.sort_by(|one, other| one.kind.cmp(&other.kind)),
+            _ => {}
+        }
         if descends {
             found.reverse();
         }
@@ -120,16 +124,33 @@ impl Row {
 }
 
 impl Console {
-    /// Every group, and the brokers that did not answer.
-    async fn listed_groups(&self, context: &Arc<BrokerContext>) -> (Vec<Listed>, Vec<i32>) {
-        let request = &ListGroupsRequest::default();
-        let asked = living(&context.image.current()).into_iter().map(|broker| async move {
-            (broker, self.peers.call(context, broker, request, LIST_GROUPS_VERSION).await)
-        });
+    /// The wanted groups in the order of their IDs, and the brokers that did not answer.
+    ///
+    /// IDs can take hundreds of megabytes. So the brokers are asked in the caller's name, and leave out what it may not see. Check its
+    /// rights anyway: brokers give a caller without a login the ACLs for `User:*`, which the console may not.
+    async fn listed_groups(
+        &self,
+        context: &Arc<BrokerContext>,
+        caller: &Caller,
+        is_wanted: impl Fn(&Listed) -> bool,
+    ) -> (Vec<Listed>, Vec<i32>) {
+        let identity = Identity::new(caller.principal.clone(), caller.address.ip());
+        let asker = Asker::from(&identity);
+        let turn = self.group_lists.take(&asker.everywhere().unwrap_or(asker.by_network())).await;
+        let context = Arc::clone(context);
+        let asking = async move {
+            let brokers = living(&context.image.current());
+            let answers =
+                join_all(brokers.into_iter().map(|broker| ask_for_groups(&context, broker, &identity)));
+            (answers.await, turn)
+        };
+        let Some((answers, _turn)) = outlive_caller(TURN.try_with(Arc::clone).ok(), asking).await else {
+            return Default::default();
+        };
         let (mut groups, mut silent) = (Vec::new(), Vec::new());
-        for (broker, answer) in join_all(asked).await {
+        for (broker, answer) in answers {
             match answer {
-                Ok(answer) if answer.error_code == 0 => {
+                Some(answer) if answer.error_code == 0 => {
                     groups.extend(answer.groups.into_iter().map(|group| Listed {
                         id: group.group_id,
                         kind: group.group_type,
@@ -138,17 +159,16 @@ impl Console {
                         coordinator: broker,
                     }));
                 }
-                // Its coordinators are loading.
-                Ok(_) => silent.push(broker),
-                Err(error) => {
-                    tracing::debug!(broker, %error, "cannot list a broker's groups");
-                    silent.push(broker);
-                }
+                // With an error code, its coordinators are loading.
+                _ => silent.push(broker),
             }
         }
-        // While a coordinator moves, two brokers may list the same group.
-        groups.sort_by(|one, other| one.id.cmp(&other.id));
-        groups.dedup_by(|one, other| one.id == other.id);
+        aside(|| {
+            groups.retain(is_wanted);
+            // While a coordinator moves, two brokers may list the same group.
+            groups.sort_by(|one, other| one.id.cmp(&other.id));
+            groups.dedup_by(|one, other| one.id == other.id);
+        });
         (groups, silent)
     }
 
@@ -193,6 +213,24 @@ impl Console {
     }
 }
 
+/// Returns the broker with its answer.
+async fn ask_for_groups(
+    context: &BrokerContext,
+    broker: i32,
+    identity: &Identity,
+) -> (i32, Option<ListGroupsResponse>) {
+    let request = ListGroupsRequest::default();
+    let answer =
+        tokio::time::timeout(TIMEOUT, context.relay(broker, identity, &request, LIST_GROUPS_VERSION)).await;
+    let answer = answer
+        .map_err(|error| error.to_string())
+        .and_then(|answer| answer.map_err(|error| error.to_string()));
+    (
+        broker,
+        answer.inspect_err(|error| tracing::debug!(broker, %error, "cannot list a broker's groups")).ok(),
+    )
+}
+
 /// Who coordinates a group: the leader of its partition of the offsets topic.
 fn coordinator(context: &BrokerContext, id: &str) -> Option<i32> {
     let index = usize::try_from(context.groups.partition_of(id)?).ok()?;
@@ -212,8 +250,8 @@ pub(super) async fn describe(
     check_id(&id)?;
     access.group(Operation::Describe, &id).map_err(ApiError::plain)?;
     let context = console.context()?;
-    let (found, _) = console.listed_groups(context).await;
-    let listed = found.into_iter().find(|group| *group.id == *id).ok_or_else(|| {
+    let (found, _) = console.listed_groups(context, &caller, |group| *group.id == *id).await;
+    let listed = found.into_iter().next().ok_or_else(|| {
         ApiError::not_found(ErrorCode::GroupIdNotFound, format!("group \"{id}\" does not exist"))
     })?;
     let mut details =

@@ -80,6 +80,8 @@ pub struct Console {
     turns: Turns,
     /// For requests that read messages.
     readers: Turns,
+    /// For lists of groups: one at a time for each user. They wait for brokers, so no user waits for the turn of another.
+    group_lists: Turns,
     /// For steps that keep a thread busy.
     steps: Semaphore,
 }
@@ -96,6 +98,7 @@ impl Console {
             overview: Overview::default(),
             turns: Turns::new(guard::REQUESTS_MAX, guard::REQUESTS_PER_CLIENT_MAX),
             readers: Turns::new(guard::READERS_MAX, guard::READERS_PER_CLIENT_MAX),
+            group_lists: Turns::new(Semaphore::MAX_PERMITS, 1),
             steps: Semaphore::new(STEPS_MAX),
         })
     }

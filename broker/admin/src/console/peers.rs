@@ -22,7 +22,7 @@ use crate::operations::TURN;
 /// Idle connections that are kept for each broker.
 const IDLE_MAX: usize = 4;
 /// A broker that does not answer within this time is left out.
-const TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 
 tokio::task_local! {
     /// Whose request this task serves.
