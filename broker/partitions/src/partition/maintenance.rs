@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_ids::Offset;
 use ottla_link::log_limit::LogLimit;
-use ottla_log::{DeletionTicket, Log, LogError};
+use ottla_log::{DeletionTicket, Log, LogError, TierFile};
 use ottla_replica::Input;
 
 use super::{Partition, State};
@@ -104,6 +104,11 @@ impl Maintenance<'_> {
 
     /// Moves the log start and the local start as far as retention allows. The log then deletes the segments before the local start.
     fn apply_tier_retention(&self, state: &mut State, now_ms: i64, wakes: &mut Wakes) {
+        if std::mem::take(&mut state.has_unused_tier_files)
+            && let Some(Err(error)) = state.log.as_ref().map(|log| TierFile::remove_all(log.directory()))
+        {
+            self.partition.broken(state, &error, wakes);
+        }
         let (Some(log), Some(tier), false) = (&mut state.log, &mut state.tier, self.partition.is_read_only())
         else {
             return;

@@ -109,6 +109,8 @@ pub struct State {
     early_roll_ms: u64,
     /// The log's end when it was last looked at whether somebody appends; -1: not yet.
     end_seen: Offset,
+    /// Tiered storage was turned off, and the next retention check removes its files. They do no harm: they name their generation.
+    has_unused_tier_files: bool,
     sleep: Sleep,
 }
 
@@ -246,6 +248,7 @@ impl Partition {
             refused: RefusedBatches::default(),
             early_roll_ms: shared.grant.clock().monotonic_ms(),
             end_seen: Offset::UNKNOWN,
+            has_unused_tier_files: false,
             sleep: Sleep::awake(&shared.awake, id),
         };
         Self {
@@ -592,13 +595,12 @@ impl Partition {
         }
         let Some(log) = &mut state.log else { return };
         log.set_config(rules.log_config());
-        let Some(changed) = ReplicaTier::take_rules(&mut state.tier, log, rules.tier()) else { return };
-        // What only the store had is gone now.
         let log_start = log.log_start_offset();
-        self.step(state, Input::LogStartMoved { log_start }, wakes);
-        state.waiting.wake_fetches(wakes);
-        if let Err(error) = changed {
-            self.broken(state, &error, wakes);
+        if ReplicaTier::take_rules(&mut state.tier, log_start, rules.tier()) {
+            state.has_unused_tier_files = state.tier.is_none();
+            // What only the store had is gone now.
+            self.step(state, Input::LogStartMoved { log_start }, wakes);
+            state.waiting.wake_fetches(wakes);
         }
     }
 

@@ -265,29 +265,26 @@ impl ReplicaTier {
         self.save(log)
     }
 
-    /// Takes over the topic's settings. `Some`: they have turned tiered storage on or off, or begun a new generation.
+    /// Takes over the topic's settings. True: they have turned tiered storage on or off, or begun a new generation.
+    ///
+    /// It touches no file, because all metadata would wait here for the disk work of thousands of replicas. The next upload or retention
+    /// check does that. After a restart before then, it is as if the settings had changed while this broker was down.
     pub(crate) fn take_rules(
         tier: &mut Option<Box<Self>>,
-        log: &Log,
+        local_start: Offset,
         rules: Option<TierRules>,
-    ) -> Option<Result<(), LogError>> {
+    ) -> bool {
         match (tier.as_deref_mut(), rules) {
-            (None, None) => None,
             (Some(tier), Some(rules)) if tier.rules.generation == rules.generation => {
                 tier.rules = rules;
-                None
+                false
             }
-            (_, None) => {
-                *tier = None;
-                Some(TierFile::remove_all(log.directory()))
-            }
+            (_, None) => tier.take().is_some(),
             (_, Some(rules)) => {
-                let index = TierIndex::new(rules.generation, log.log_start_offset().0);
-                let tier = tier.insert(Self::new(rules, index, true));
-                // The next upload or retention check writes it: all metadata would wait here for the syncs of thousands of replicas. After
-                // a restart before that, it is as if tiered storage had been turned on while this broker was down.
-                tier.is_unsaved = log.log_start_offset() > Offset::ZERO;
-                Some(Ok(()))
+                let tier =
+                    tier.insert(Self::new(rules, TierIndex::new(rules.generation, local_start.0), true));
+                tier.is_unsaved = local_start > Offset::ZERO;
+                true
             }
         }
     }

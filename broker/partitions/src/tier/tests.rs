@@ -671,7 +671,7 @@ async fn whatever_happens_a_recovery_finds_every_record_that_was_once_in_the_sto
 
 /// A topic can have thousands of replicas on a broker, and other metadata waits meanwhile.
 #[tokio::test]
-async fn turning_tiered_storage_on_leaves_the_files_to_the_retention_check() {
+async fn turning_tiered_storage_on_or_off_leaves_the_files_to_the_retention_check() {
     let directory = tempfile::tempdir().unwrap();
     let index = directory.path().join(format!("0/{TOPIC}-0/tier-index"));
     let mut pair = Pair { brokers: Vec::new(), leader: 0, epoch: 0, cuts: 0, directory };
@@ -683,6 +683,10 @@ async fn turning_tiered_storage_on_leaves_the_files_to_the_retention_check() {
     assert_eq!((pair.replica(0).view().log_start_offset, index.exists()), (Offset(2), false));
     pair.replica(0).maintenance().enforce_retention(Clock::steady_wall_ms());
     assert!(index.exists());
+    pair.brokers[0].manager.apply_image(&image(1, 1, 1, (0, 9), &[1]), None);
+    assert!(pair.replica(0).rules().tier().is_none() && index.exists());
+    pair.replica(0).maintenance().enforce_retention(Clock::steady_wall_ms());
+    assert!(!index.exists());
 }
 
 #[tokio::test]
