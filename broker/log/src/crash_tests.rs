@@ -8,6 +8,7 @@
 
 mod disk;
 mod indexes;
+mod lost_files;
 mod script;
 mod tiny_logs;
 

@@ -66,6 +66,15 @@ impl EpochCache {
         if is_news && !can_wait { self.write() } else { Ok(()) }
     }
 
+    /// The same for several epochs, with one write. The next start would take a file with only the first of them for complete.
+    pub(crate) fn assign_all(&mut self, epochs: &[(LeaderEpoch, Offset)]) -> Result<(), LogError> {
+        let Some(((last, last_start), earlier)) = epochs.split_last() else { return Ok(()) };
+        for (epoch, start) in earlier {
+            self.begin(*epoch, *start);
+        }
+        self.assign(*last, *last_start)
+    }
+
     /// Notes that an epoch begins at an offset, which is the log's end. The file hears of it with the first record: a broker that
     /// starts begins an epoch in each of its logs, and most see no record in it. True: the epoch is new.
     pub(crate) fn begin(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {

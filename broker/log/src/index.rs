@@ -188,6 +188,20 @@ impl<E: Entry> Index<E> {
         fs::sync_path(&self.path())
     }
 
+    /// Uses a name that no start reads, until [`Self::put_in_place`].
+    pub(crate) fn use_temporary_name(&mut self) {
+        self.file = self.file.with_cleaned(true);
+    }
+
+    /// Syncs the file, and only then gives it its real name.
+    pub(crate) fn put_in_place(&mut self) -> Result<(), LogError> {
+        self.sync()?;
+        let file = self.file.with_cleaned(false);
+        fs::rename(&self.path(), &file.path())?;
+        self.file = file;
+        Ok(())
+    }
+
     pub(crate) fn is_in_memory(&self) -> bool {
         self.entries.is_some()
     }

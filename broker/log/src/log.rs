@@ -275,7 +275,7 @@ impl Log {
         self.epochs.replace(&past.epochs)?;
         // Nothing here could build it again.
         fs::replace(&snapshot::path(self.directory(), offset), &past.producers, Durability::Synced)?;
-        self.snapshots.rebuild_producers(&mut self.producers, &mut self.segments, offset)
+        self.snapshots.rebuild_producers(&mut self.producers, &self.segments, offset)
     }
 
     /// Takes over the leader epochs of the log that this one is a copy of.

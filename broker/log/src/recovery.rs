@@ -20,7 +20,7 @@ use crate::headers::Headers;
 use crate::producer_state::ProducerState;
 use crate::segment::{SWAP, Segment, file_name};
 use crate::segments::{Segments, index_of};
-use crate::snapshots::Snapshots;
+use crate::snapshots::{self, Snapshots};
 use crate::truncate::Truncation;
 use crate::{cut_note, epoch_cache, fs, segment_list};
 
@@ -171,6 +171,12 @@ pub(crate) fn load(
         let mut recovery =
             Recovery { directory, segments: &mut segments, recovery_point, report: &mut report };
         epochs_found = recovery.run(options.keeps_damage, progress)?;
+    }
+    // This comes before the indexes are built: a missing one may be the only sign of lost aborts. If we crash, the next start has to
+    // read these batches too, and it does if they have no snapshot.
+    let mut snapshots = files.snapshots;
+    snapshots::remove_after(directory, &mut snapshots, snapshots_until)?;
+    if !options.clean_shutdown {
         index_segment_ending_at(&mut segments, recovery_point)?;
     }
     restore_indexes(&mut segments)?;
@@ -181,7 +187,6 @@ pub(crate) fn load(
     let cut_note = CutNote::new(cut_note, options.recovery_point);
     let flushes = FlushState::new(recovery_point.clamp(start.min(end), end), cut_note, is_new);
     let mut log = Loaded::new(Segments::new(Arc::clone(directory), segments, start, end), epochs, flushes);
-    let mut snapshots = files.snapshots;
     if start > end {
         log.start_at(start)?;
         snapshots.clear();
@@ -191,7 +196,7 @@ pub(crate) fn load(
     for (epoch, start) in epochs_found.into_iter().filter(|(_, start)| *start < log.segments.end_offset()) {
         log.epochs.assign(epoch, start)?;
     }
-    log.snapshots.rebuild_from(snapshots, &mut log.producers, &mut log.segments, snapshots_until)?;
+    log.snapshots.rebuild_from(snapshots, &mut log.producers, &log.segments, snapshots_until)?;
     sync_rebuilt_indexes(&mut log.segments, log.flushes.recovery_point())?;
     log.segments.list().correct(&list)?;
     Ok((log, report))
@@ -285,13 +290,13 @@ fn index_segment_ending_at(segments: &mut [Segment], recovery_point: Offset) -> 
     closed.deactivate()
 }
 
-/// The next start trusts the indexes before the recovery point, and no flush goes back there. A new segment or a clean stop can put any
-/// transaction index there without a flush of its segment.
+/// The next start trusts the indexes before the recovery point, and no flush goes back there.
 fn sync_rebuilt_indexes(segments: &mut Segments, recovery_point: Offset) -> Result<(), LogError> {
     let passed = segments.index_of(recovery_point);
     let mut has_new_names = false;
-    for (at, segment) in segments.all_mut().iter_mut().enumerate() {
-        has_new_names |= segment.sync_rebuilt(at < passed)?;
+    for segment in &mut segments.all_mut()[..passed] {
+        has_new_names |= segment.has_unsynced_indexes();
+        segment.sync_indexes()?;
     }
     if has_new_names { fs::sync_directory(segments.directory()) } else { Ok(()) }
 }
@@ -306,10 +311,12 @@ pub(crate) fn restore_indexes(segments: &mut [Segment]) -> Result<(), LogError> 
         if is_there && has_times {
             continue;
         }
-        segment.reset_offset_and_time_indexes()?;
-        segment.index_again()?;
         if at < inactive {
-            segment.deactivate()?;
+            segment.replace_indexes()?;
+        } else {
+            // After a crash, the next start builds the indexes of the active segment in any case.
+            segment.reset_offset_and_time_indexes()?;
+            segment.index_again()?;
         }
     }
     Ok(())
@@ -360,10 +367,7 @@ fn repair_epochs(epochs: &mut EpochCache, has_epochs: bool, segments: &Segments)
             }
         }
     }
-    for (epoch, start) in found {
-        epochs.assign(epoch, start)?;
-    }
-    Ok(())
+    epochs.assign_all(&found)
 }
 
 /// Finishes the swaps that a crash has interrupted; gives the files that are there then.

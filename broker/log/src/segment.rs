@@ -26,7 +26,7 @@ const DENSE_INDEX_BYTES_MAX: usize = 4096;
 /// A start does not build the missing indexes of a first segment of this size, which is one page. The next append does.
 const TINY_BYTES_MAX: u64 = 4096;
 
-/// A new segment that compaction is writing. Opening the log deletes it.
+/// A new segment that compaction is writing, or an index that a start is building again. Opening the log deletes it.
 pub(crate) const CLEANED: &str = ".cleaned";
 /// A new segment that replaces old ones. Opening the log completes the replacement.
 pub(crate) const SWAP: &str = ".swap";
@@ -500,6 +500,18 @@ impl Segment {
         Ok(())
     }
 
+    /// Builds the offset and time indexes of a closed segment again. The next start trusts whatever has their names, so a crash must leave
+    /// each of them as it was, or complete.
+    pub(crate) fn replace_indexes(&mut self) -> Result<(), LogError> {
+        self.offsets.use_temporary_name();
+        self.times.use_temporary_name();
+        self.reset_offset_and_time_indexes()?;
+        self.index_again()?;
+        self.deactivate()?;
+        self.times.put_in_place()?;
+        self.offsets.put_in_place()
+    }
+
     /// Whether the last entry of the offset index points to the right batch.
     pub(crate) fn last_index_entry_fits(&self, file: &File) -> bool {
         let Some(entry) = self.offsets.last() else { return true };
@@ -565,19 +577,6 @@ impl Segment {
             self.has_dirty_indexes = false;
         }
         Ok(())
-    }
-
-    /// Syncs the indexes that opening the log has built again, and returns whether there were any. The offset and time indexes can wait
-    /// for a flush, unless the recovery point has passed the segment.
-    pub(crate) fn sync_rebuilt(&mut self, is_passed: bool) -> Result<bool, LogError> {
-        let (has_aborts, has_others) = (self.transactions.take_dirty(), is_passed && self.has_dirty_indexes);
-        if has_aborts {
-            fs::sync_path(&self.transactions.path())?;
-        }
-        if has_others {
-            self.sync_indexes()?;
-        }
-        Ok(has_aborts || has_others)
     }
 
     /// Renames all files to [`retired_name`], which recovery deletes; returns the names, to delete them later.

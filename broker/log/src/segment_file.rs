@@ -69,6 +69,11 @@ impl SegmentFile {
         Self { is_swap, ..Self::new(directory, base_offset, kind, false) }
     }
 
+    /// The same with or without [`CLEANED`].
+    pub(crate) fn with_cleaned(&self, is_cleaned: bool) -> Self {
+        Self { is_cleaned, ..self.clone() }
+    }
+
     /// The same in another directory.
     pub(crate) fn in_directory(&self, directory: &Arc<Path>) -> Self {
         Self { directory: Arc::clone(directory), ..self.clone() }

@@ -1,7 +1,7 @@
 //! The producer snapshots of a log: when to take one, which to keep, and how to get the producer state back from them.
 //! [`crate::snapshot`] has the format of the files.
 
-use std::collections::HashSet;
+use std::path::Path;
 
 use ottla_ids::Offset;
 
@@ -108,7 +108,7 @@ impl Snapshots {
     pub(crate) fn rebuild_producers(
         &mut self,
         producers: &mut ProducerState,
-        segments: &mut Segments,
+        segments: &Segments,
         snapshots_until: Offset,
     ) -> Result<(), LogError> {
         self.rebuild_from(snapshot::list(segments.directory())?, producers, segments, snapshots_until)
@@ -119,25 +119,20 @@ impl Snapshots {
         &mut self,
         offsets: Vec<Offset>,
         producers: &mut ProducerState,
-        segments: &mut Segments,
+        segments: &Segments,
         snapshots_until: Offset,
     ) -> Result<(), LogError> {
         let usable_until = snapshots_until.min(segments.end_offset());
         self.offsets = offsets;
-        while let Some(offset) = self.offsets.pop_if(|offset| *offset > usable_until) {
-            fs::remove(&snapshot::path(segments.directory(), offset))?;
-        }
+        remove_after(segments.directory(), &mut self.offsets, usable_until)?;
         let (saved, from) = self.latest(segments, usable_until)?;
         *producers = saved;
         let replayed = replay(segments.all(), producers, from, segments.end_offset())?;
         self.bytes_since_latest = replayed.bytes;
         // Aborts that the index has not: recovery emptied it, or it was lost.
         for found in replayed.aborted.chunk_by(|one, next| one.0 == next.0) {
-            let index = &mut segments.all_mut()[found[0].0].transactions;
-            let known: HashSet<Offset> = index.read()?.iter().map(|known| known.last_offset).collect();
-            for (_, aborted) in found.iter().filter(|(_, aborted)| !known.contains(&aborted.last_offset)) {
-                index.push(*aborted)?;
-            }
+            let index = &segments.all()[found[0].0].transactions;
+            index.add_missing(found.iter().map(|(_, aborted)| *aborted))?;
         }
         Ok(())
     }
@@ -175,6 +170,18 @@ impl Snapshots {
         }
         Ok((ProducerState::default(), segments.log_start_offset()))
     }
+}
+
+/// Removes the snapshots after an offset, from the directory and from their sorted offsets.
+pub(crate) fn remove_after(
+    directory: &Path,
+    offsets: &mut Vec<Offset>,
+    last: Offset,
+) -> Result<(), LogError> {
+    while let Some(offset) = offsets.pop_if(|offset| *offset > last) {
+        fs::remove(&snapshot::path(directory, offset))?;
+    }
+    Ok(())
 }
 
 /// What batches have changed besides the producer state.

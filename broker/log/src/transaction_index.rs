@@ -1,11 +1,13 @@
 //! Reads and writes `.txnindex` files, which list the aborted transactions that end in a segment. Consumers with `read_committed`
 //! use them to skip aborted records.
 
+use std::collections::HashSet;
 use std::fs::File;
 use std::io::{BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ottla_files::Durability;
 use ottla_files::waits::ReadAside;
 use ottla_ids::Offset;
 
@@ -30,6 +32,13 @@ pub struct Aborted {
 }
 
 impl Aborted {
+    fn write(self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&0i16.to_be_bytes());
+        for value in [self.producer_id, self.first_offset.0, self.last_offset.0, self.last_stable_offset.0] {
+            out.extend_from_slice(&value.to_be_bytes());
+        }
+    }
+
     fn parse(entry: &[u8]) -> Self {
         let number =
             |at: usize| entry.get(at..at + 8).and_then(|b| b.try_into().ok()).map_or(0, i64::from_be_bytes);
@@ -97,14 +106,27 @@ impl TransactionIndex {
         let end = file.metadata().map_err(LogError::io_at("cannot read", &self.file))?.len();
         let end = end - end % ENTRY_BYTES as u64;
         let mut bytes = Vec::with_capacity(ENTRY_BYTES);
-        bytes.extend_from_slice(&0i16.to_be_bytes());
-        for value in
-            [aborted.producer_id, aborted.first_offset.0, aborted.last_offset.0, aborted.last_stable_offset.0]
-        {
-            bytes.extend_from_slice(&value.to_be_bytes());
-        }
+        aborted.write(&mut bytes);
         self.is_dirty = true;
         fs::write_at(&file, &self.file, &bytes, end)
+    }
+
+    /// Adds the entries that the file does not have. It replaces the file in one step, and syncs it: the next start may trust it, and a
+    /// new segment or a clean stop can put it before the recovery point without a flush.
+    pub(crate) fn add_missing(&self, found: impl Iterator<Item = Aborted>) -> Result<(), LogError> {
+        let mut all = self.read()?;
+        let (count, known): (_, HashSet<Offset>) =
+            (all.len(), all.iter().map(|one| one.last_offset).collect());
+        all.extend(found.filter(|one| !known.contains(&one.last_offset)));
+        if all.len() == count {
+            return Ok(());
+        }
+        all.sort_by_key(|one| one.last_offset);
+        let mut bytes = Vec::with_capacity(all.len() * ENTRY_BYTES);
+        for aborted in all {
+            aborted.write(&mut bytes);
+        }
+        fs::replace(&self.path(), &bytes, Durability::Synced)
     }
 
     /// Whether entries were added since the last call. They must be on disk before the recovery point passes the markers from which

@@ -15,7 +15,7 @@ use crate::{Log, LogConfig, OpenOptions, TimeQuery};
 
 const DATA: &str = "00000000000000000000.log";
 
-fn create(root: &Path) -> Log {
+pub(super) fn create(root: &Path) -> Log {
     Log::create(&root.join("t-0"), Uuid::from_u128(7), LogConfig::default(), 0).unwrap()
 }
 
@@ -27,7 +27,7 @@ fn open(path: &Path, clean_shutdown: bool, log_start_offset: Offset) -> Log {
 }
 
 /// Each producer begins a transaction, and every other one aborts it.
-fn append(log: &mut Log, producers: std::ops::Range<i64>, epoch: i32) {
+pub(super) fn append(log: &mut Log, producers: std::ops::Range<i64>, epoch: i32) {
     for producer_id in producers {
         let options = BatchOptions {
             producer_id,
@@ -47,7 +47,7 @@ fn append(log: &mut Log, producers: std::ops::Range<i64>, epoch: i32) {
 }
 
 /// All that a log answers with the help of its other files.
-fn answers(log: &mut Log) -> String {
+pub(super) fn answers(log: &mut Log) -> String {
     let (start, end) = (log.log_start_offset(), log.end_offset());
     log.update_high_watermark(end);
     let times =
@@ -64,7 +64,7 @@ fn names(root: &Path) -> Vec<String> {
     names
 }
 
-fn changes_of<T>(work: impl FnOnce() -> T) -> (T, Vec<Made>) {
+pub(super) fn changes_of<T>(work: impl FnOnce() -> T) -> (T, Vec<Made>) {
     watch(Watcher::default());
     (work(), unwatch().made)
 }
