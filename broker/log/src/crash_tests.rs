@@ -165,6 +165,25 @@ fn indexes_that_were_missing_are_synced_when_they_are_built_again() {
     assert!(unwatch().made.iter().any(|change| matches!(change, Made::Sync(path) if *path == times)));
 }
 
+/// A rename over a file frees its blocks, and on ext4 it also starts to write the new one. Appends would wait for both.
+#[test]
+fn retention_and_compaction_rename_nothing_over_another_file() {
+    use Step::{Compact, Delete, Flush, Roll};
+    for (step, compacts) in [(Delete(2), false), (Compact(30), true)] {
+        let (made, _) = record(&[APPEND, Roll, APPEND, APPEND, Roll, APPEND, Flush, step], compacts);
+        let flushed = made.iter().position(|change| matches!(change, Made::Note(7))).unwrap();
+        let (mut disk, mut renames) = (Disk::default(), 0);
+        for (at, change) in made.iter().enumerate() {
+            if let (true, Made::Rename(_, to)) = (at > flushed, change) {
+                assert!(!disk.has(to), "{change:?}");
+                renames += 1;
+            }
+            disk.apply(change);
+        }
+        assert!(renames >= 3, "{step:?}");
+    }
+}
+
 /// I31, I32: whatever change fails, once or from then on, for want of space or for good: what was acknowledged stays.
 #[test]
 fn no_fault_of_the_disk_loses_what_was_acknowledged() {

@@ -24,6 +24,8 @@ pub struct EpochCache {
     in_file: usize,
     /// The log is tiny and has no file yet. It needs none for epoch 0 alone: opening the log finds that in the batches.
     is_put_off: bool,
+    /// In the file, the first epoch begins before the log's start. That is still true, and a crash could always leave it so.
+    has_old_start: bool,
     /// Of the file.
     pub(crate) changes: Changes,
 }
@@ -45,18 +47,33 @@ impl EpochCache {
         let was_there = entries.is_some();
         let entries = entries.unwrap_or_default();
         let (directory, changes) = (Arc::clone(directory), Changes::default());
-        (Self { directory, in_file: entries.len(), entries, is_put_off: false, changes }, was_there)
+        (
+            Self {
+                directory,
+                in_file: entries.len(),
+                entries,
+                is_put_off: false,
+                has_old_start: false,
+                changes,
+            },
+            was_there,
+        )
     }
 
     /// For a tiny log that has no such file.
     pub(crate) fn put_off(directory: &Arc<Path>) -> Self {
         let (directory, changes) = (Arc::clone(directory), Changes::default());
-        Self { directory, entries: Vec::new(), in_file: 0, is_put_off: true, changes }
+        Self { directory, entries: Vec::new(), in_file: 0, is_put_off: true, has_old_start: false, changes }
     }
 
     /// To be called when the log is no longer tiny.
     pub(crate) fn write_if_put_off(&mut self) -> Result<(), LogError> {
         if std::mem::take(&mut self.is_put_off) && !self.entries.is_empty() { self.write() } else { Ok(()) }
+    }
+
+    /// To be called for a clean stop.
+    pub(crate) fn write_for_close(&mut self) -> Result<(), LogError> {
+        if self.has_old_start { self.write() } else { self.write_if_put_off() }
     }
 
     /// Notes that there is a record of an epoch from an offset on; an epoch that is known already begins where it did.
@@ -129,6 +146,11 @@ impl EpochCache {
         }
         self.entries.drain(..at);
         self.entries[0].1 = offset;
+        // Every deletion of segments comes here, on each replica, and appends wait meanwhile. Replacing a file can wait for the disk.
+        if at == 0 && (1..=self.entries.len()).contains(&self.in_file) {
+            self.has_old_start = true;
+            return Ok(());
+        }
         self.write()
     }
 
@@ -204,7 +226,7 @@ impl EpochCache {
 
     fn write_as(&mut self, durability: Durability) -> Result<(), LogError> {
         self.changes.add();
-        (self.in_file, self.is_put_off) = (OTHER, false);
+        (self.in_file, self.is_put_off, self.has_old_start) = (OTHER, false, false);
         let lines: Vec<String> =
             self.entries.iter().map(|(epoch, start)| format!("{epoch} {start}")).collect();
         write_lines(&self.path(), &lines, durability)?;

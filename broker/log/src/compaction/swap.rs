@@ -245,7 +245,15 @@ fn retire_others(
             retire(directory, *other, extension, retired)?;
         }
     }
-    INDEXES.iter().try_for_each(|extension| place(directory, base, extension))
+    for extension in INDEXES {
+        // A rename over the old index would free its blocks, and that can wait for the disk under the log's lock. If the new one has
+        // lost its suffix, this step was done before a crash.
+        if fs::with_suffix(&file_name(directory, base, extension), SWAP).exists() {
+            retire(directory, base, extension, retired)?;
+            place(directory, base, extension)?;
+        }
+    }
+    Ok(())
 }
 
 /// The steps behind `.log.swap`, for a log that is not open. All of them may be done twice. Opening the log removes the old files.

@@ -79,6 +79,10 @@ impl Disk {
         &mut self.files[*file]
     }
 
+    pub(super) fn has(&self, path: &Path) -> bool {
+        self.names.contains_key(path)
+    }
+
     pub(super) fn apply(&mut self, made: &Made) {
         match made {
             Made::Create(path) => {

@@ -40,7 +40,7 @@ impl Closing<'_> {
             if snapshots.offsets().last() != Some(&segments.end_offset()) {
                 snapshots.take(producers, segments, flushes, config)?;
             }
-            epochs.write_if_put_off()?;
+            epochs.write_for_close()?;
             segments.active_mut()?.write_indexes()?;
             segments.list().add_last_aborts()?;
         }
