@@ -361,7 +361,7 @@ impl ReplicaManager {
         let image = self.image.load_full();
         for partition in self.awake_partitions() {
             if partition.is_leader() {
-                partition.tick(&|broker| eligibility(&image, broker, partition.id()));
+                partition.maintenance().tick(&|broker| eligibility(&image, broker, partition.id()));
             }
         }
     }

@@ -27,6 +27,10 @@ impl PartitionLock {
         Locked { state: self.state.lock(), lock: self, _no_syncs: NoSyncs::begin() }
     }
 
+    pub(super) fn lock_unless_stuck(&self) -> Option<Locked<'_>> {
+        Some(Locked { state: self.state.lock_unless_stuck()?, lock: self, _no_syncs: NoSyncs::begin() })
+    }
+
     pub(super) fn try_lock(&self) -> Option<Locked<'_>> {
         Some(Locked { state: self.state.try_lock()?, lock: self, _no_syncs: NoSyncs::begin() })
     }

@@ -1,31 +1,71 @@
-//! Periodic work for one partition: applies retention, and releases memory when the partition is idle.
+//! Periodic work for one partition: checks the lag of followers, applies retention, and releases memory when the partition is idle.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use ottla_ids::Offset;
+use ottla_ids::{BrokerEpoch, BrokerId, Offset};
 use ottla_link::log_limit::LogLimit;
 use ottla_log::{DeletionTicket, Log, LogError, TierFile};
 use ottla_replica::Input;
 
+use super::leader::is_lease_long_over;
 use super::{Partition, State};
 use crate::tier::replica::log_start;
 use crate::waiter::Wakes;
 
-/// The periodic work that keeps a partition from growing on disk and in memory.
+/// The periodic work of a partition. Most of it keeps the partition from growing on disk and in memory.
 #[derive(Debug)]
 pub struct Maintenance<'a> {
     partition: &'a Partition,
 }
 
 impl Partition {
-    /// To apply retention and to release memory.
+    /// To let time pass, to apply retention and to release memory.
     pub fn maintenance(&self) -> Maintenance<'_> {
         Maintenance { partition: self }
     }
 }
 
 impl Maintenance<'_> {
+    /// Time passed: lag, unanswered proposals, replies whose clients are gone. `eligible` says of a broker which epoch the
+    /// image has for it and whether it may join an ISR. A partition that waits for its disk is left for the next tick, so that the
+    /// others get theirs.
+    pub fn tick(&self, eligible: &dyn Fn(BrokerId) -> Option<(BrokerEpoch, bool)>) {
+        let partition = self.partition;
+        let Some(mut locked) = partition.state.lock_unless_stuck() else { return };
+        let mut woken = Wakes::default();
+        let (state, wakes) = (&mut *locked, &mut woken);
+        let outside: Vec<BrokerId> = state
+            .machine
+            .followers()
+            .filter(|follower| !follower.in_isr)
+            .map(|follower| follower.broker)
+            .collect();
+        for broker in outside {
+            let (broker_epoch, eligible) = eligible(broker).unwrap_or((BrokerEpoch::UNKNOWN, false));
+            partition.step(state, Input::BrokerChanged { broker, broker_epoch, eligible }, wakes);
+        }
+        let leader_epoch = state.machine.leader_epoch();
+        for broker in state.machine.predecessors(partition.shared.grant.now()) {
+            // Who is fenced had no lease any more.
+            if !partition.shared.others.lock().contains(&broker) {
+                partition.step(state, Input::PredecessorSettled { broker, leader_epoch }, wakes);
+            }
+        }
+        partition.step(state, Input::Tick, wakes);
+        state.waiting.release_acks(&state.machine, wakes);
+        state.waiting.release_deletions(&state.machine, wakes);
+        if is_lease_long_over(partition.shared.grant.now()) {
+            // Another leads by now, as far as this broker can know: producers are to look for it, and not to wait here until they
+            // give up.
+            state.waiting.release_all_acks(wakes);
+        }
+        state.waiting.drop_abandoned();
+        state.verifier.expire(state.log.as_deref());
+        drop(locked);
+        woken.run();
+    }
+
     /// Forgets what clients have left here beyond this partition's share, which shrinks when other partitions remember more. It skips
     /// a partition that is locked, so that one slow disk does not stop this for all.
     pub(crate) fn forget_surplus(&self, monotonic_ms: u64) {

@@ -15,7 +15,7 @@
 //! | `read_tiered` | reads and searches below the local start |
 //! | `transactions` | `Transactions` verifies transactions, writes markers and lists producers |
 //! | `flush` | `Flusher` brings records to the disk |
-//! | `maintenance` | `Maintenance` applies retention and releases memory |
+//! | `maintenance` | `Maintenance` checks the lag of followers, applies retention and releases memory |
 //! | `sleep` | lets the timers skip a partition that has nothing to do |
 //! | `moves` | `Move` copies the log to another directory |
 //! | `lock` | the lock, under which nobody may sync |
@@ -45,7 +45,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use arc_swap::ArcSwap;
-use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
+use ottla_ids::{BrokerId, LeaderEpoch, Offset};
 use ottla_link::simulation::{Rule, is_off};
 use ottla_log::{Log, LogError};
 use ottla_metadata::config::SchemaValidation;
@@ -55,7 +55,6 @@ use ottla_replica::{Assignment, Effect, Effects, Input, PartitionMachine, Rivals
 use ottla_wire::error_code::ErrorCode;
 use uuid::Uuid;
 
-use self::leader::is_lease_long_over;
 use self::lock::{Locked, PartitionLock};
 use self::moves::Moving;
 use self::refused_batches::RefusedBatches;
@@ -658,40 +657,6 @@ impl Partition {
     /// Reports any other fact.
     pub fn report(&self, input: Input) {
         self.locked(|state, wakes| self.step(state, input, wakes));
-    }
-
-    /// Time passed: lag, unanswered proposals, replies whose clients are gone. `eligible` says of a broker which epoch the
-    /// image has for it and whether it may join an ISR.
-    pub fn tick(&self, eligible: &dyn Fn(BrokerId) -> Option<(BrokerEpoch, bool)>) {
-        self.locked(|state, wakes| {
-            let outside: Vec<BrokerId> = state
-                .machine
-                .followers()
-                .filter(|follower| !follower.in_isr)
-                .map(|follower| follower.broker)
-                .collect();
-            for broker in outside {
-                let (broker_epoch, eligible) = eligible(broker).unwrap_or((BrokerEpoch::UNKNOWN, false));
-                self.step(state, Input::BrokerChanged { broker, broker_epoch, eligible }, wakes);
-            }
-            let leader_epoch = state.machine.leader_epoch();
-            for broker in state.machine.predecessors(self.shared.grant.now()) {
-                // Who is fenced had no lease any more.
-                if !self.shared.others.lock().contains(&broker) {
-                    self.step(state, Input::PredecessorSettled { broker, leader_epoch }, wakes);
-                }
-            }
-            self.step(state, Input::Tick, wakes);
-            state.waiting.release_acks(&state.machine, wakes);
-            state.waiting.release_deletions(&state.machine, wakes);
-            if is_lease_long_over(self.shared.grant.now()) {
-                // Another leads by now, as far as this broker can know: producers are to look for it, and not to wait here until they
-                // give up.
-                state.waiting.release_all_acks(wakes);
-            }
-            state.waiting.drop_abandoned();
-            state.verifier.expire(state.log.as_deref());
-        });
     }
 
     // --- interests of fetches ---

@@ -132,6 +132,19 @@ fn a_directory_that_hangs_does_not_stop_flushes_retention_and_checkpoints_in_ano
     }
 }
 
+/// The followers of the other partitions would stay in the ISR however far they lag, and metadata would not be applied.
+#[test]
+fn a_tick_does_not_wait_for_a_partition_that_hangs() {
+    let root = tempfile::tempdir().unwrap();
+    let (manager, [hanging, _]) = start(root.path(), &[1, 2], &[]);
+    let (_held, (sender, ticked)) = (hanging.lock(), std::sync::mpsc::channel());
+    std::thread::spawn(move || {
+        manager.tick();
+        sender.send(())
+    });
+    ticked.recv_timeout(Duration::from_secs(60)).unwrap();
+}
+
 #[test]
 fn an_append_says_if_nothing_is_left_to_wait_for() {
     let synced_only = [("log.flush.interval.messages", "1")];
