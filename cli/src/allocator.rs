@@ -133,20 +133,31 @@ pub(crate) fn give_back_sometimes() {
         static GAVE: Cell<Option<Instant>> = const { Cell::new(None) };
     }
     let now = Instant::now();
-    let is_due = |gave: Option<Instant>| gave.is_none_or(|gave| now.duration_since(gave) >= GIVE_BACK_PAUSE);
-    if !is_due(GAVE.get()) {
-        return;
+    if GAVE.with(|gave| takes_turn(gave, &GAVE_LARGE, now)) {
+        native::mi_collect(true);
+        give_back_large(now);
     }
-    GAVE.set(Some(now));
-    native::mi_collect(true);
-    give_back_large(is_due, now);
+}
+
+/// When any thread last gave large blocks back.
+static GAVE_LARGE: Mutex<Option<Instant>> = Mutex::new(None);
+
+fn is_due(gave: Option<Instant>, now: Instant) -> bool {
+    gave.is_none_or(|gave| now.duration_since(gave) >= GIVE_BACK_PAUSE)
+}
+
+/// Whether a thread gives memory back now. A new one begins with the time of the others: threads come and go several times per second.
+fn takes_turn(own: &Cell<Option<Instant>>, others: &Mutex<Option<Instant>>, now: Instant) -> bool {
+    let gave = own.get().or_else(|| others.try_lock().map_or(Some(now), |gave| *gave));
+    let is_due = is_due(gave, now);
+    own.set(if is_due { Some(now) } else { gave });
+    is_due
 }
 
 /// The system's allocator is shared: one thread is enough.
-fn give_back_large(is_due: impl Fn(Option<Instant>) -> bool, now: Instant) {
-    static GAVE: Mutex<Option<Instant>> = Mutex::new(None);
-    let Ok(mut gave) = GAVE.try_lock() else { return };
-    if is_due(*gave) {
+fn give_back_large(now: Instant) {
+    let Ok(mut gave) = GAVE_LARGE.try_lock() else { return };
+    if is_due(*gave, now) {
         *gave = Some(now);
         #[cfg(target_env = "gnu")]
         native::malloc_trim(0);
@@ -155,7 +166,16 @@ fn give_back_large(is_due: impl Fn(Option<Instant>) -> bool, now: Instant) {
 
 #[cfg(test)]
 mod tests {
-    use super::LARGE_BYTES;
+    use super::{Cell, GIVE_BACK_PAUSE, Instant, LARGE_BYTES, Mutex, takes_turn};
+
+    #[test]
+    fn a_new_thread_does_not_give_back_right_after_the_others() {
+        let (own, began) = (Cell::new(None), Instant::now());
+        let others = Mutex::new(Some(began));
+        let turns =
+            [1, 2, 3, 4].map(|halves| takes_turn(&own, &others, began + GIVE_BACK_PAUSE * halves / 2));
+        assert_eq!(turns, [false, true, false, true]);
+    }
 
     #[test]
     fn a_block_keeps_its_bytes_when_it_crosses_the_border_in_both_directions() {

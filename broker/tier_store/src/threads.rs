@@ -1,6 +1,6 @@
 //! The store's own threads.
 
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::runtime::{Handle, Runtime};
 
 use crate::bucket::StoreError;
 use crate::options::OptionsError;
@@ -16,8 +16,11 @@ pub(crate) struct Threads {
 
 impl Threads {
     pub(crate) fn start() -> Result<Self, OptionsError> {
-        let runtime =
-            Builder::new_multi_thread().worker_threads(THREADS).thread_name("tier").enable_all().build();
+        let runtime = ottla_link::control_runtime::builder()
+            .worker_threads(THREADS)
+            .thread_name("tier")
+            .enable_all()
+            .build();
         let runtime = runtime.map_err(|error| OptionsError {
             property: "remote.log.storage.system.enable",
             message: format!("cannot start threads: {error}"),

@@ -115,10 +115,8 @@ impl Dev {
         let data = std::path::absolute(data)?;
         check_size(&data, self.nodes)?;
         crate::server::limits::take_open_files();
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .enable_all()
-            .build()
-            .context("cannot start the async runtime")?;
+        let runtime =
+            control_runtime::builder().enable_all().build().context("cannot start the async runtime")?;
         let control = control_runtime::start(|| {}).context("cannot start the async runtime")?;
         let outcome =
             runtime.block_on(self.serve(&data, output, &ControlRuntime::new(control.handle().clone())));

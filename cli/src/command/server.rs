@@ -70,10 +70,8 @@ impl Server {
     fn serve(&self) -> anyhow::Result<()> {
         allocator::begin_start();
         let (config, findings) = self.load()?;
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .enable_all()
-            .on_thread_park(allocator::give_back_sometimes)
-            .build();
+        let runtime =
+            control_runtime::builder().enable_all().on_thread_park(allocator::give_back_sometimes).build();
         let runtime = runtime.context("cannot start the async runtime")?;
         let control = control_runtime::start(allocator::give_back_sometimes)
             .context("cannot start the async runtime")?;
