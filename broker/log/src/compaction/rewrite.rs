@@ -23,8 +23,8 @@ use crate::{fs, snapshot};
 
 /// Bytes of a key that takes part. Of a longer one every record stays: keeping too much is no loss.
 pub(super) const KEY_BYTES_MAX: usize = 64 << 20;
-/// Bytes that wait before they are written.
-const WRITE_BYTES: usize = 1 << 20;
+/// Bytes that wait before they are written. The pass cannot give way to other threads during a write.
+const WRITE_BYTES: usize = 128 << 10;
 
 /// What a pass did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -30,6 +30,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::cleaner_time::{PASS_MS_FREE, PassTime, TopicTimes};
+use super::give_way::GiveWay;
 use crate::directories::log_dir::LogDir;
 use crate::manager::ReplicaManager;
 use crate::options::CleanerOptions;
@@ -333,7 +334,14 @@ impl Cleaner {
             .unwrap_or(self.options.io_bytes_per_second_max);
         // The bytes of all passes that have shared the rate with this one, if they were as fast.
         let mut done = 0_u64;
+        let mut give_way = GiveWay::default();
         let mut throttle = |bytes: u64| {
+            let step_back = || {
+                let paused_at_ms = self.now_ms();
+                std::thread::yield_now();
+                time.leave_out(self.now_ms().saturating_sub(paused_at_ms));
+            };
+            give_way.if_due(|| began.elapsed(), step_back);
             let passes = self.running_passes.load(Ordering::Relaxed).max(self.options.threads);
             done = done.saturating_add(bytes.saturating_mul(passes as u64));
             #[allow(clippy::cast_precision_loss, reason = "a pause needs no last digit")]

@@ -9,6 +9,7 @@
 mod cleaner;
 mod cleaner_time;
 pub(crate) mod first_flush;
+mod give_way;
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
