@@ -5,7 +5,7 @@
 //! a small node everybody gets a fresh page.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_link::NodeStatus;
@@ -13,6 +13,8 @@ use tokio::sync::Mutex;
 
 /// How many times as long as it took to build, a page is good for others.
 const REUSED_TIMES: u32 = 10;
+/// A page that took longer than a tenth of this has waited for a disk. Its figures must not stay for many minutes.
+const REUSED_MAX: Duration = Duration::from_secs(60);
 
 /// See the module.
 #[derive(Default)]
@@ -56,10 +58,14 @@ impl Last {
             let text = std::str::from_utf8(&full).unwrap_or_default();
             self.nameless.insert(without_names(text).into()).clone()
         };
-        let until = Instant::now() + began.elapsed() * REUSED_TIMES;
+        let until = Instant::now() + reused_for(began.elapsed());
         self.reused_until = Some(self.reused_until.unwrap_or(until).max(until));
         page
     }
+}
+
+fn reused_for(took: Duration) -> Duration {
+    (took * REUSED_TIMES).min(REUSED_MAX)
 }
 
 /// Labels that hold names of users' things.
@@ -86,7 +92,6 @@ fn without_names(page: &str) -> String {
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicU32, Ordering};
-    use std::time::Duration;
 
     use super::*;
 
@@ -132,6 +137,11 @@ mod tests {
             }
         };
         tokio::time::timeout(Duration::from_secs(60), renewed).await.unwrap();
+    }
+
+    #[test]
+    fn a_page_that_has_waited_for_a_disk_is_fresh_again_within_a_minute() {
+        assert_eq!([1, 60].map(|took| reused_for(Duration::from_secs(took)).as_secs()), [10, 60]);
     }
 
     #[test]
