@@ -27,7 +27,7 @@ use crate::identity::{Identity, IdentityError};
 use crate::leader::{Decided, LeaderOptions, LeaderTask};
 use crate::leadership::{Leader, Leadership};
 use crate::network::{MESSAGE_BYTES_MAX, Network};
-use crate::quorum::{Keeper, Places, QuorumChanges, Registrar, Succession, stand_aside};
+use crate::quorum::{Keeper, Places, Pulse, QuorumChanges, Registrar, Succession, stand_aside};
 use crate::service::controller::ControllerService;
 use crate::service::raft::RaftService;
 use crate::snapshots::{SnapshotLimits, write_in_time};
@@ -259,6 +259,32 @@ fn leader_options(options: &ControllerOptions, identity: Arc<Identity>) -> Leade
     }
 }
 
+/// Starts the timers that depend on the leader's heartbeats. They are due together, and two tasks would wake two threads.
+fn watch_over_leader(
+    options: &ControllerOptions,
+    changes: &QuorumChanges,
+    machine: &StateMachine,
+    heard: &Arc<parking_lot::Mutex<tokio::time::Instant>>,
+    stop: &CancellationToken,
+) -> JoinHandle<()> {
+    let silence =
+        Duration::from_millis(options.heartbeat_interval_ms.saturating_mul(SILENT_AFTER_HEARTBEATS));
+    let succession =
+        Succession { changes: changes.clone(), machine: machine.clone(), heard: Arc::clone(heard), silence };
+    let pulse = Pulse {
+        raft: changes.raft.clone(),
+        leadership: changes.leadership.clone(),
+        heard: Arc::clone(heard),
+        started: *heard.lock(),
+        heartbeat_interval: Duration::from_millis(options.heartbeat_interval_ms),
+        silence,
+    };
+    let (succession, pulse) = (succession.watch(stop.clone()), pulse.keep(stop.clone()));
+    tokio::spawn(async move {
+        tokio::join!(succession, pulse);
+    })
+}
+
 fn random_cluster_id() -> String {
     base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(rand::random::<[u8; 16]>())
 }
@@ -316,15 +342,7 @@ impl Controller {
             SnapshotLimits { bytes_max: options.snapshot_bytes, interval: options.snapshot_interval };
         let snapshots = tokio::spawn(write_in_time(raft.clone(), machine.clone(), limits, stop.clone()));
         let heard = Arc::new(parking_lot::Mutex::new(tokio::time::Instant::now()));
-        let silence =
-            Duration::from_millis(options.heartbeat_interval_ms.saturating_mul(SILENT_AFTER_HEARTBEATS));
-        let succession = Succession {
-            changes: changes.clone(),
-            machine: machine.clone(),
-            heard: Arc::clone(&heard),
-            silence,
-        };
-        let succession = tokio::spawn(succession.watch(stop.clone()));
+        let succession = watch_over_leader(&options, &changes, &machine, &heard, &stop);
         let aside = tokio::spawn(stand_aside(changes.clone(), machine.watch_unreadable(), stop.clone()));
         let raft_service = RaftService {
             identity: Arc::clone(&identity),
@@ -573,6 +591,19 @@ mod tests {
 
     fn topic(name: &str, id: u8) -> Record {
         Record::Topic(TopicRecord { name: name.into(), topic_id: vec![id; 16].into() })
+    }
+
+    /// Raft reports its metrics each time it has woken up. A slow machine only makes the count smaller.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_idle_leader_wakes_raft_only_for_heartbeats() {
+        let directory = tempfile::tempdir().unwrap();
+        let (controller, _) = alone(directory.path()).await;
+        let (mut metrics, began) = (controller.raft.metrics(), std::time::Instant::now());
+        for _ in 0..20 {
+            metrics.changed().await.unwrap();
+        }
+        assert!(began.elapsed() > Duration::from_secs(1), "{:?}", began.elapsed());
+        controller.shut_down().await;
     }
 
     /// Software that did not compare the terms of leaderships could write such an entry. It stopped every controller, at every start.

@@ -31,7 +31,7 @@ impl Leadership {
         failed: Arc<watch::Sender<Option<String>>>,
     ) -> Self {
         let (sender, receiver) = watch::channel(None);
-        let mut metrics = raft.metrics();
+        let (mut metrics, mut roles) = (raft.metrics(), raft.server_metrics());
         tokio::spawn(async move {
             loop {
                 let now = metrics.borrow_watched().clone();
@@ -53,6 +53,15 @@ impl Leadership {
                     *old = leader;
                     changed
                 });
+                // All metrics change with every heartbeat, so we wait for those about roles. Raft sends them first, and closes them last.
+                let is_current = {
+                    let roles = roles.borrow_watched();
+                    (&roles.vote, roles.current_leader, &roles.membership_config)
+                        == (&now.vote, now.current_leader, &now.membership_config)
+                };
+                if is_current && roles.changed().await.is_ok() {
+                    continue;
+                }
                 if metrics.changed().await.is_err() {
                     return;
                 }

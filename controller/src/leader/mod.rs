@@ -10,6 +10,7 @@ mod chore;
 mod probe;
 mod remembered;
 mod round;
+mod schedule;
 mod suspension;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -38,6 +39,7 @@ pub(crate) use batch::{NotWritten, write};
 pub(crate) use chore::Chore;
 use remembered::Remembered;
 use round::{Backlog, Round};
+use schedule::Rebalance;
 use suspension::Suspension;
 
 /// Commands that may wait; who comes then waits at the door.
@@ -46,8 +48,6 @@ pub(crate) const COMMANDS_MAX: usize = 1_024;
 pub(crate) const HEARTBEATS_MAX: usize = 1_024;
 /// A lease ends for the broker this much before it ends here, in milliseconds: clocks do not run equally fast.
 const LEASE_MARGIN_MS: u64 = 50;
-/// How often leases are looked at.
-const TICK: Duration = Duration::from_millis(50);
 /// How often a broker whose session broke is asked whether its process lives; about as long as the grace.
 const DIALS_AFTER_BREAK: u32 = 15;
 /// How often a broker that has not come to a new leader yet is asked.
@@ -110,7 +110,8 @@ struct Reign {
     /// Brokers that were fenced under this leadership, and how much of the metadata log they must have applied to be unfenced: with a
     /// lease, and without knowing that others lead by now what it led, a broker would take records that are lost.
     fenced: BTreeMap<BrokerId, i64>,
-    rebalance_due: Option<Instant>,
+    /// `None`: leadership does not go back by itself.
+    rebalance: Option<Rebalance>,
     /// When tokens that are over are looked for again; `None`: there are no tokens.
     sweep_due: Option<Instant>,
 }
@@ -122,6 +123,7 @@ pub(crate) struct LeaderTask {
     options: Arc<LeaderOptions>,
     own: i32,
     started: Instant,
+    last_tick: Instant,
     reign: Option<Reign>,
     asks: VecDeque<Ask>,
     chores: VecDeque<Chore>,
@@ -161,6 +163,7 @@ impl LeaderTask {
             own: options.identity.raft_id().node_id,
             options: Arc::new(options),
             started: Instant::now(),
+            last_tick: Instant::now(),
             reign: None,
             asks: VecDeque::new(),
             chores: VecDeque::new(),
@@ -181,13 +184,13 @@ impl LeaderTask {
         mut lives: mpsc::Receiver<Life>,
         stop: tokio_util::sync::CancellationToken,
     ) {
-        let mut tick = tokio::time::interval(TICK);
-        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut leaders = self.leadership.watch();
+        let mut unreadable = self.machine.watch_unreadable();
         loop {
             self.follow_leadership().await;
             self.begin_round();
             let has_room = self.asks.len() + self.round.as_ref().map_or(0, |round| round.asks) < COMMANDS_MAX;
+            let next_tick = self.next_tick();
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
@@ -196,9 +199,39 @@ impl LeaderTask {
                 Some(life) = lives.recv() => self.live(life),
                 Some(ask) = asks.recv(), if has_room => self.admit(ask),
                 changed = leaders.changed() => if changed.is_err() { return },
-                _ = tick.tick() => self.tick(),
+                Ok(()) = unreadable.changed() => {}
+                () = tokio::time::sleep_until(next_tick.unwrap_or(self.last_tick).into()),
+                    if next_tick.is_some() => self.tick(),
             }
         }
+    }
+
+    /// `None`: another controller leads, or nobody. If you give [`Self::tick`] new work, add its deadline here.
+    fn next_tick(&self) -> Option<Instant> {
+        let soon = schedule::next_look(self.last_tick, [self.last_tick]);
+        let Some(reign) = &self.reign else {
+            return self.leadership.leader().filter(|leader| leader.node_id == self.own).map(|_| soon);
+        };
+        if self.is_held_up || reign.cut_off_since_ms.is_some() {
+            return Some(soon);
+        }
+        let deadlines = [
+            reign.leases.next_deadline_ms().map(|ms| self.started + Duration::from_millis(ms)),
+            self.quorum_silent_at(),
+            reign.rebalance.map(|rebalance| rebalance.due),
+            reign.sweep_due,
+        ];
+        Some(schedule::next_look(self.last_tick, deadlines.into_iter().flatten()))
+    }
+
+    /// When the quorum is lost unless it answers again. `None`: this controller is the quorum.
+    fn quorum_silent_at(&self) -> Option<Instant> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let is_alone = metrics.membership_config.membership().voter_ids().count() == 1;
+        let ago = metrics.last_quorum_acked.as_ref().map_or(Duration::MAX, |at| at.elapsed());
+        let silent_at = (Instant::now() + self.options.quorum_silence_max).checked_sub(ago);
+        (!is_alone).then(|| silent_at.unwrap_or(self.last_tick))
     }
 
     /// Milliseconds of a clock that never goes back.
@@ -231,7 +264,8 @@ impl LeaderTask {
         tracing::info!("this controller is now the leader");
         let mut leases = Leases::new(self.options.leases);
         leases.begin(self.now_ms(), &self.machine.image());
-        let rebalance_due = self.options.rebalance.map(|_| Instant::now() + self.options.rebalance_soon);
+        let rebalance =
+            self.options.rebalance.map(|_| Rebalance::at(Instant::now() + self.options.rebalance_soon));
         self.reign = Some(Reign {
             term,
             leases,
@@ -239,7 +273,7 @@ impl LeaderTask {
             probed: false,
             fencing: BTreeMap::new(),
             fenced: BTreeMap::new(),
-            rebalance_due,
+            rebalance,
             sweep_due: delegation_tokens_enabled(&self.options.properties).then(Instant::now),
         });
         // What was answered under an earlier leadership may not be what was committed.
@@ -334,12 +368,9 @@ impl LeaderTask {
         };
         for ask in waiting {
             if ask.changed_isr()
-                && self.options.rebalance.is_some()
-                && let Some(reign) = &mut self.reign
+                && let Some(Reign { rebalance: Some(rebalance), .. }) = &mut self.reign
             {
-                // A replica may be back: leadership goes home soon, once for all partitions.
-                let due = Instant::now() + self.options.rebalance_soon;
-                reign.rebalance_due = Some(reign.rebalance_due.map_or(due, |old| old.min(due)));
+                rebalance.note_isr_change(Instant::now(), self.options.rebalance_soon);
             }
             if let Some((id, answer)) = ask.release(index) {
                 self.remembered.keep(&id, &answer);
@@ -407,10 +438,13 @@ impl LeaderTask {
             let text = format!("broker {id} has epoch {}, not {}", broker.epoch, beat.broker_epoch);
             return failed(Refusal::new(ErrorCode::StaleBrokerEpoch, text).to_failure());
         }
-        if !self.has_quorum() {
+        let has_quorum = self.has_quorum();
+        let Some(reign) = &mut self.reign else { return failed(not_controller(None)) };
+        if !has_quorum {
+            // No deadline tells of a suspended machine, and this broker needs the time to come back.
+            reign.cut_off_since_ms.get_or_insert(now_ms);
             return failed(not_controller(None));
         }
-        let Some(reign) = &mut self.reign else { return failed(not_controller(None)) };
         if broker.fenced && reign.fencing.remove(&id).is_some() {
             reign.fenced.insert(id, image.index().0);
         } else if !broker.fenced {
@@ -467,7 +501,7 @@ impl LeaderTask {
     }
 
     fn tick(&mut self) {
-        self.is_held_up = false;
+        (self.is_held_up, self.last_tick) = (false, Instant::now());
         let now_ms = self.now_ms();
         let has_quorum = self.has_quorum();
         let Some(reign) = &mut self.reign else { return };
@@ -501,12 +535,12 @@ impl LeaderTask {
             let silent = silent_brokers(&self.machine.image(), &reign.leases);
             probe::start(silent, DIALS_AFTER_ELECTION, &self.own_lives);
         }
-        let is_due = reign.rebalance_due.is_some_and(|due| Instant::now() >= due);
+        let is_due = reign.rebalance.is_some_and(|rebalance| Instant::now() >= rebalance.due);
         if is_due && reign.leases.is_anyone_silent(now_ms) {
             // A broker that is cut off does not learn that another one leads, and would continue until its lease ends.
-            reign.rebalance_due = Some(Instant::now() + self.options.rebalance_soon);
+            reign.rebalance = Some(Rebalance::at(Instant::now() + self.options.rebalance_soon));
         } else if is_due {
-            reign.rebalance_due = self.options.rebalance.map(|interval| Instant::now() + interval);
+            reign.rebalance = self.options.rebalance.map(|interval| Rebalance::at(Instant::now() + interval));
             self.chores.extend([Chore::ElectLeaderless, Chore::Rebalance]);
         }
         if reign.sweep_due.is_some_and(|due| Instant::now() >= due) {

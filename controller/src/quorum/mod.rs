@@ -8,12 +8,14 @@
 
 mod aside;
 mod keeper;
+mod pulse;
 mod registrar;
 mod succession;
 mod warden;
 
 pub(crate) use aside::stand_aside;
 pub(crate) use keeper::{Keeper, Places};
+pub(crate) use pulse::Pulse;
 pub(crate) use registrar::Registrar;
 pub(crate) use succession::Succession;
 

@@ -46,7 +46,7 @@ pub(crate) struct Succession {
 impl Succession {
     /// Runs until the controller stops; does something only while it follows a leader.
     pub(crate) async fn watch(self, stop: CancellationToken) {
-        while stop.run_until_cancelled(tokio::time::sleep(self.pause())).await.is_some() {
+        while stop.run_until_cancelled(self.rest()).await.is_some() {
             let Some((leader, rank)) = self.silent_leader() else { continue };
             if stop.run_until_cancelled(self.succeed(leader, rank)).await.is_none() {
                 return;
@@ -55,10 +55,13 @@ impl Succession {
     }
 
     /// A leader hears of no other one, and has nobody to watch.
-    fn pause(&self) -> Duration {
-        let heard_ago =
-            if self.changes.raft.is_leader() { Duration::ZERO } else { self.heard.lock().elapsed() };
-        pause(self.silence, heard_ago)
+    async fn rest(&self) {
+        let mut leaders = self.changes.leadership.watch();
+        leaders.mark_unchanged();
+        if !self.changes.raft.is_leader() || leaders.changed().await.is_err() {
+            let heard_ago = self.heard.lock().elapsed();
+            tokio::time::sleep(pause(self.silence, heard_ago)).await;
+        }
     }
 
     /// The leader that this voter has not heard of for too long, and how many voters come before this one.
