@@ -274,7 +274,8 @@ pub fn scan(path: &Path) -> Result<Vec<FoundDirectory>, LogError> {
         }
         found.push(FoundDirectory { path: entry.path(), topic: topic.to_owned(), partition, kind });
     }
-    found.sort_by(|a, b| a.path.cmp(&b.path));
+    // As bytes: a comparison of paths takes them apart each time.
+    found.sort_unstable_by(|a, b| a.path.as_os_str().cmp(b.path.as_os_str()));
     Ok(found)
 }
 

@@ -39,7 +39,7 @@ impl EpochCache {
             Some((LeaderEpoch(epoch.parse().ok()?), Offset(offset.trim().parse().ok()?)))
         };
         let entries: Option<Vec<(LeaderEpoch, Offset)>> = match read_lines(&path) {
-            Ok(lines) if path.exists() => lines.iter().map(parse).collect(),
+            Ok(lines) if !lines.is_empty() || path.exists() => lines.iter().map(parse).collect(),
             _ => None,
         };
         let entries = entries

@@ -132,7 +132,9 @@ impl<E: Entry> Index<E> {
             }
             entries.push(entry);
         }
-        self.truncate_file(entries.len())?;
+        if bytes.len() > entries.len() * E::BYTES {
+            self.truncate_file(entries.len())?;
+        }
         self.entries = Some(Box::new(Entries { written: entries.len(), all: entries }));
         Ok(())
     }

@@ -108,7 +108,7 @@ pub(crate) fn load(
     options: OpenOptions,
     progress: &LoadProgress,
 ) -> Result<(Loaded, LoadReport), LogError> {
-    let files = finish_all_swaps(directory)?;
+    let mut files = finish_all_swaps(directory)?;
     let mut report = LoadReport::default();
     let list = if files.has(segment_list::NAME) { segment_list::read(directory)? } else { Vec::new() };
     let cut_note = if options.clean_shutdown { None } else { cut_note::read(directory)? };
@@ -140,8 +140,10 @@ pub(crate) fn load(
         .chain(files.first_without_index())
         .min();
     let mut segments = Vec::with_capacity(bases.len().max(1));
+    let active = bases.last().copied().filter(|_| options.clean_shutdown);
     for base in bases {
-        segments.push(Segment::open(directory, base)?);
+        let open = if active == Some(base) { Segment::open_active } else { Segment::open };
+        segments.push(open(directory, base)?);
     }
     if let [only] = &mut segments[..]
         && files.lacks_first_indexes()
@@ -172,14 +174,15 @@ pub(crate) fn load(
             Recovery { directory, segments: &mut segments, recovery_point, report: &mut report };
         epochs_found = recovery.run(options.keeps_damage, progress)?;
     }
+    let may_have_list = files.has(segment_list::NAME) || files.bases.len() > 1;
     // This comes before the indexes are built: a missing one may be the only sign of lost aborts. If we crash, the next start has to
     // read these batches too, and it does if they have no snapshot.
-    let mut snapshots = files.snapshots;
+    let mut snapshots = std::mem::take(&mut files.snapshots);
     snapshots::remove_after(directory, &mut snapshots, snapshots_until)?;
     if !options.clean_shutdown {
         index_segment_ending_at(&mut segments, recovery_point)?;
     }
-    restore_indexes(&mut segments)?;
+    restore_indexes(&mut segments, files.has_all_indexes())?;
     let end = segments.last_mut().map_or(Ok(Offset::ZERO), |active| find_end(active, &mut report))?;
     report.is_short = end < recovery_point;
     // Nobody knows whether it was ever synced: its names go with the next flush.
@@ -198,7 +201,9 @@ pub(crate) fn load(
     }
     log.snapshots.rebuild_from(snapshots, &mut log.producers, &log.segments, snapshots_until)?;
     sync_rebuilt_indexes(&mut log.segments, log.flushes.recovery_point())?;
-    log.segments.list().correct(&list)?;
+    if may_have_list {
+        log.segments.list().correct(&list)?;
+    }
     Ok((log, report))
 }
 
@@ -302,11 +307,13 @@ fn sync_rebuilt_indexes(segments: &mut Segments, recovery_point: Offset) -> Resu
 }
 
 /// Builds the indexes of segments that lack a file, or whose time index was empty or unreadable when they were opened.
-/// A search by time would skip such a segment.
-pub(crate) fn restore_indexes(segments: &mut [Segment]) -> Result<(), LogError> {
+/// A search by time would skip such a segment. `are_listed`: the directory had the files of all segments.
+pub(crate) fn restore_indexes(segments: &mut [Segment], are_listed: bool) -> Result<(), LogError> {
     let inactive = segments.len().saturating_sub(1);
     for (at, segment) in segments.iter_mut().enumerate() {
-        let is_there = segment.is_tiny() || segment.offsets.path().exists() && segment.times.path().exists();
+        let is_there = are_listed
+            || segment.is_tiny()
+            || segment.offsets.path().exists() && segment.times.path().exists();
         let has_times = at == inactive || segment.size() == 0 || segment.max_timestamp_offset.is_known();
         if is_there && has_times {
             continue;
@@ -446,6 +453,14 @@ impl Files {
     fn lacks_first_indexes(&self) -> bool {
         let is_of_aborts = |path: &PathBuf| path.extension().is_some_and(|it| it == "txnindex");
         self.bases == [Offset::ZERO] && self.indexes.iter().all(|(_, path)| is_of_aborts(path))
+    }
+
+    /// Whether each data file has an offset index and a time index.
+    fn has_all_indexes(&self) -> bool {
+        let is_needed = |(base, path): &&(Offset, PathBuf)| {
+            self.bases.binary_search(base).is_ok() && path.extension().is_some_and(|it| it != "txnindex")
+        };
+        self.indexes.iter().filter(is_needed).count() == 2 * self.bases.len()
     }
 
     fn first_without_index(&self) -> Option<Offset> {

@@ -173,6 +173,13 @@ impl Segment {
         Self::open_in_swap(directory, base_offset, |_| false)
     }
 
+    /// The same for a segment that [`Self::activate`] gets next. It reads the time index once for both.
+    pub(crate) fn open_active(directory: &Arc<Path>, base_offset: Offset) -> Result<Self, LogError> {
+        let mut segment = Self::new(directory, base_offset, false);
+        segment.times.activate()?;
+        segment.with_size_and_time()
+    }
+
     /// The same during a swap. `is_swap` says which of its files still end with [`SWAP`].
     pub(crate) fn open_in_swap(
         directory: &Arc<Path>,
@@ -180,14 +187,16 @@ impl Segment {
         is_swap: impl Fn(Kind) -> bool,
     ) -> Result<Self, LogError> {
         let named = |kind| SegmentFile::in_swap(directory, base_offset, kind, is_swap(kind));
-        let mut segment = Self::with_names(base_offset, named);
-        segment.size =
-            std::fs::metadata(segment.path()).map_err(LogError::io_at("cannot read", &segment.data))?.len();
-        if let Some(last) = segment.times.last() {
-            segment.max_timestamp = last.timestamp;
-            segment.max_timestamp_offset = base_offset + i64::from(last.relative_offset);
+        Self::with_names(base_offset, named).with_size_and_time()
+    }
+
+    fn with_size_and_time(mut self) -> Result<Self, LogError> {
+        self.size = std::fs::metadata(self.path()).map_err(LogError::io_at("cannot read", &self.data))?.len();
+        if let Some(last) = self.times.last() {
+            self.max_timestamp = last.timestamp;
+            self.max_timestamp_offset = self.base_offset + i64::from(last.relative_offset);
         }
-        Ok(segment)
+        Ok(self)
     }
 
     /// Makes it the active segment.

@@ -55,7 +55,7 @@ fn a_segment_whose_times_were_not_read_is_indexed_again_or_refused() {
     // The second attempt to read the index would succeed.
     std::fs::write(old.times.path(), [1; 12]).unwrap();
     let mut segments = [old, Segment::create(log.segments.directory(), Offset(5)).unwrap()];
-    assert!(matches!(restore_indexes(&mut segments), Err(LogError::Io { .. })));
+    assert!(matches!(restore_indexes(&mut segments, false), Err(LogError::Io { .. })));
 }
 
 #[test]

@@ -126,3 +126,25 @@ fn closed_segments_ask_for_a_flush() {
     log.roll().unwrap();
     assert!(!log.has_unsynced_segments(), "a small one can wait");
 }
+
+/// A node may open 100,000 logs before it serves anybody.
+#[cfg(target_os = "linux")]
+#[test]
+fn a_log_that_was_closed_is_opened_with_few_reads() {
+    let reads = || {
+        let counts = std::fs::read_to_string("/proc/thread-self/io").ok()?;
+        counts.lines().find_map(|line| line.strip_prefix("syscr: ")?.parse::<u64>().ok())
+    };
+    let directory = in_memory();
+    let mut log = create(directory.path(), LogConfig::default());
+    for _ in 0..2 {
+        log.append_as_leader(&common::plain(100, 1), LeaderEpoch(0)).unwrap();
+    }
+    log.close().unwrap();
+    // Not every kernel counts them.
+    let (Some(first), Some(before)) = (reads(), reads()) else { return };
+    drop(common::open(directory.path(), LogConfig::default(), true));
+    let count = reads().unwrap() - before - (before - first);
+    // Five of them count twice where the file system cannot read without waiting.
+    assert!(count <= 14, "{count}");
+}

@@ -10,11 +10,12 @@ use std::sync::atomic::Ordering;
 use ottla_ids::{BrokerId, Offset};
 use ottla_link::Clock;
 use ottla_link::simulation::{Rule, is_off};
-use ottla_log::directory::{self, Kind};
+use ottla_log::directory::{self, FoundDirectory, Kind};
 use ottla_log::{Log, LogError, OpenOptions};
 use ottla_metadata::image::MetadataImage;
 use ottla_replica::on_disk::{Fate, fates};
 use parking_lot::Mutex;
+use uuid::Uuid;
 
 use super::checkpoints::Checkpointed;
 use super::log_dir::LogDir;
@@ -116,19 +117,19 @@ impl Directories {
         &self,
         log_dir: &LogDir,
         clean_shutdown: bool,
+        threads: usize,
     ) -> Result<Vec<Candidate>, LogError> {
         let path = log_dir.path();
-        let high_watermarks = read_checkpoint(&path.join(directory::HIGH_WATERMARKS))?;
-        let recovery_points = read_checkpoint(&path.join(directory::RECOVERY_POINTS))?;
-        let log_starts = read_checkpoint(&path.join(directory::LOG_STARTS))?;
-        let cleaner_offsets = read_checkpoint(&path.join(directory::CLEANER_OFFSETS))?;
-        let checkpoints = [&high_watermarks, &recovery_points, &log_starts, &cleaner_offsets];
-        let mut stale: std::collections::HashSet<(String, i32)> =
-            checkpoints.into_iter().flat_map(|offsets| offsets.keys().cloned()).collect();
+        let mut high_watermarks = read_checkpoint(&path.join(directory::HIGH_WATERMARKS))?;
+        let mut recovery_points = read_checkpoint(&path.join(directory::RECOVERY_POINTS))?;
+        let mut log_starts = read_checkpoint(&path.join(directory::LOG_STARTS))?;
+        let mut cleaner_offsets = read_checkpoint(&path.join(directory::CLEANER_OFFSETS))?;
         let mut candidates = Vec::new();
-        for found in directory::scan(path)? {
+        let all = directory::scan(path)?;
+        let topic_ids = read_topic_ids(&all, threads);
+        for (found, topic_id) in all.into_iter().zip(topic_ids) {
             if matches!(found.kind, Kind::Future)
-                && let Ok(Some(topic_id)) = directory::read_topic_id(&found.path)
+                && let Ok(Some(topic_id)) = topic_id
             {
                 // The copy starts again, because we do not know which part of it was synced.
                 let id = PartitionId { topic_id, index: found.partition };
@@ -139,7 +140,7 @@ impl Directories {
                 continue;
             }
             // Without a topic id nobody can say whose records these are: a stray, left alone and never served (I36).
-            let topic_id = match directory::read_topic_id(&found.path) {
+            let topic_id = match topic_id {
                 Ok(Some(topic_id)) => topic_id,
                 Ok(None) => {
                     tracing::warn!(path = %found.path.display(), "ignoring a directory without a topic id");
@@ -156,13 +157,13 @@ impl Directories {
                 }
             };
             let key = (found.topic, found.partition);
-            stale.remove(&key);
+            cleaner_offsets.remove(&key);
             let offset =
-                |offsets: &HashMap<(String, i32), Offset>| offsets.get(&key).copied().unwrap_or(Offset::ZERO);
+                |offsets: &mut HashMap<(String, i32), Offset>| offsets.remove(&key).unwrap_or(Offset::ZERO);
             let checkpointed = Checkpointed {
-                high_watermark: offset(&high_watermarks),
-                recovery_point: offset(&recovery_points),
-                log_start: offset(&log_starts),
+                high_watermark: offset(&mut high_watermarks),
+                recovery_point: offset(&mut recovery_points),
+                log_start: offset(&mut log_starts),
             };
             candidates.push(Candidate {
                 id: PartitionId { topic_id, index: found.partition },
@@ -178,9 +179,25 @@ impl Directories {
                 path: found.path,
             });
         }
-        *log_dir.stale_names.lock() = stale.into_iter().collect();
+        let unclaimed = [high_watermarks, recovery_points, log_starts, cleaner_offsets];
+        *log_dir.stale_names.lock() = unclaimed.into_iter().flat_map(HashMap::into_keys).collect();
         Ok(candidates)
     }
+}
+
+/// In the order of the directories. Each id is in a file of its own, so the threads share this work too.
+fn read_topic_ids(all: &[FoundDirectory], threads: usize) -> Vec<Result<Option<Uuid>, LogError>> {
+    let read = |found: &FoundDirectory| match found.kind {
+        Kind::Deleted => Ok(None),
+        Kind::Partition | Kind::Future => directory::read_topic_id(&found.path),
+    };
+    std::thread::scope(|scope| {
+        let shares = all.chunks(all.len().div_ceil(threads.max(1)).max(1));
+        let workers: Vec<_> =
+            shares.map(|share| scope.spawn(move || share.iter().map(read).collect::<Vec<_>>())).collect();
+        let joined = workers.into_iter().map(std::thread::ScopedJoinHandle::join);
+        joined.flat_map(|ids| ids.unwrap_or_else(|panic| std::panic::resume_unwind(panic))).collect()
+    })
 }
 
 /// A checkpoint is a cache (I28): of one that is damaged nothing is believed, and recovery reads more.

@@ -232,7 +232,7 @@ impl Directories {
         let mut candidates = Vec::new();
         let mut failures = Vec::new();
         for log_dir in &self.all {
-            match self.open_one(log_dir) {
+            match self.open_one(log_dir, shared.options.recovery_threads) {
                 Ok(found) => candidates.push((Arc::clone(log_dir), found)),
                 Err(error) => {
                     failures.push(error.to_string());
@@ -247,7 +247,7 @@ impl Directories {
         Ok(load_all(threads, properties, &shared.options.recovery, candidates))
     }
 
-    fn open_one(&self, log_dir: &LogDir) -> Result<Vec<Candidate>, LogError> {
+    fn open_one(&self, log_dir: &LogDir, threads: usize) -> Result<Vec<Candidate>, LogError> {
         let path = log_dir.path();
         directory::make_private(path);
         let is_clean = directory::read_clean_shutdown(path)?.is_some();
@@ -256,7 +256,7 @@ impl Directories {
         }
         ottla_files::remove_leftovers(path)?;
         log_dir.measure_room();
-        self.candidates(log_dir, is_clean)
+        self.candidates(log_dir, is_clean, threads)
     }
 
     /// The cluster that the directories belong to; none: they are new.
