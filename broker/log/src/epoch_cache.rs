@@ -107,6 +107,12 @@ impl EpochCache {
         true
     }
 
+    /// Forgets the epochs that begin at the log's end, as far as they are not in the file.
+    pub(crate) fn forget_unwritten(&mut self, log_end: Offset) {
+        let with_records = self.entries.partition_point(|(_, start)| *start < log_end);
+        self.entries.truncate(with_records.max(self.in_file));
+    }
+
     /// The latest epoch.
     pub fn latest(&self) -> Option<LeaderEpoch> {
         self.entries.last().map(|(epoch, _)| *epoch)

@@ -78,7 +78,7 @@ pub use config::LogConfig;
 pub use error::LogError;
 pub use file_system::FileSystem;
 pub use flush::FlushTicket;
-pub use log::{AppendInfo, Closing, Log};
+pub use log::{AppendInfo, Closing, Log, OwnEpochs};
 pub use read::ReadSlice;
 pub use recovery::{LoadProgress, LoadReport, OpenOptions};
 pub use remembered::{Remembered, SharedLimit};

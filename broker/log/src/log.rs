@@ -3,6 +3,7 @@
 mod append;
 mod close;
 mod flush;
+mod own_epochs;
 mod remove;
 
 use std::path::{Path, PathBuf};
@@ -16,6 +17,7 @@ use uuid::Uuid;
 
 pub use self::append::AppendInfo;
 pub use self::close::Closing;
+pub use self::own_epochs::OwnEpochs;
 use crate::compaction::{Cleanable, Compaction, CompactionState};
 use crate::config::LogConfig;
 use crate::cut_note::CutNote;
@@ -216,11 +218,6 @@ impl Log {
     }
 
     // --- leader epochs ---
-
-    /// Starts a new leader epoch at an offset.
-    pub fn begin_leader_epoch(&mut self, epoch: LeaderEpoch, start: Offset) {
-        self.epochs.begin(epoch, start);
-    }
 
     /// Latest epoch with a record.
     pub fn latest_epoch(&self) -> Option<LeaderEpoch> {

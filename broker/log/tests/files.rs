@@ -193,7 +193,7 @@ fn an_epoch_without_records_is_forgotten() {
         let directory = tempfile::tempdir().unwrap();
         let mut log = create(directory.path(), config());
         log.append_as_follower(&Bytes::from(at(0, 1)), LeaderEpoch(1)).unwrap();
-        log.begin_leader_epoch(LeaderEpoch(5), Offset(1));
+        log.own_epochs().begin(LeaderEpoch(5), Offset(1));
         assert_eq!(log.latest_epoch(), Some(LeaderEpoch(5)));
         if by_truncation {
             log.truncate_to(Offset(1)).unwrap();

@@ -120,7 +120,7 @@ fn idle_partitions_take_little_memory_and_no_file_handle() {
     let resting = live_bytes();
     for log in &mut logs {
         assert_eq!(log.read(Offset(0), 500, Offset(12), true).unwrap().position, 0);
-        log.begin_leader_epoch(LeaderEpoch(1), Offset(12));
+        log.own_epochs().begin(LeaderEpoch(1), Offset(12));
         assert_eq!(log.append_as_leader(&plain(1, 12), LeaderEpoch(1)).unwrap().first_offset, Offset(12));
         assert_eq!(log.segments().find_time(TimeQuery::AtOrAfter(12)).unwrap().unwrap().offset, Offset(12));
     }

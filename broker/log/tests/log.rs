@@ -44,7 +44,7 @@ fn truncating_at_the_end_forgets_an_epoch_without_records() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = create(directory.path());
     log.append_as_leader(&batch(&[b"a", b"b"], 1, None), LeaderEpoch(0)).unwrap();
-    log.begin_leader_epoch(LeaderEpoch(3), Offset(2));
+    log.own_epochs().begin(LeaderEpoch(3), Offset(2));
     assert_eq!(log.latest_epoch(), Some(LeaderEpoch(3)));
     log.truncate_to(Offset(2)).unwrap();
     assert_eq!((log.latest_epoch(), log.end_offset()), (Some(LeaderEpoch(0)), Offset(2)));

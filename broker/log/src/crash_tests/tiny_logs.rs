@@ -75,7 +75,7 @@ fn a_log_has_two_files_until_its_first_write() {
     let root = temporary();
     let mut log = create(root.path());
     // It leads for a while without a write, and follows again.
-    log.begin_leader_epoch(LeaderEpoch(1), Offset(0));
+    log.own_epochs().begin(LeaderEpoch(1), Offset(0));
     log.truncate_to(Offset(0)).unwrap();
     let expected = answers(&mut log);
     log.close().unwrap();

@@ -3,8 +3,9 @@
 //! Only one task does this, the one that follows the metadata log, and in the order of that log. If an image creates or deletes very many
 //! replicas, it leaves most of the work on disk to `backlog`.
 
+use std::borrow::Cow;
 use std::cell::LazyCell;
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use ottla_ids::BrokerId;
@@ -81,7 +82,8 @@ impl ImageApplier<'_> {
         // The first image has to claim the logs that were found, and nobody is served before it.
         let mut creations_left = if is_first { usize::MAX } else { AT_ONCE_MAX };
         for topic in topics {
-            self.apply_topic(new, topic, changes.configs.is_some(), &mut creations_left, &mut renamed);
+            let earlier = old.topic_by_id(topic.id).filter(|_| changes.configs.is_none());
+            self.apply_topic(new, topic, earlier, &mut creations_left, &mut renamed);
         }
         // These have moved to other brokers. Their partitions still exist, so only a later image can use their names.
         self.manager.directories.finish_renaming(&self.manager.shared, &mut renamed);
@@ -107,56 +109,69 @@ impl ImageApplier<'_> {
         unfenced(new).chain(removed.with_a_lease(now_ms)).filter(|id| *id != own).collect()
     }
 
+    /// `earlier` is the topic in the last image, unless it is new or its settings may have changed.
     fn apply_topic(
         &self,
         image: &MetadataImage,
         topic: &TopicImage,
-        configs_changed: bool,
+        earlier: Option<&TopicImage>,
         creations_left: &mut usize,
         renamed: &mut Renamed,
     ) {
         let id = topic.id.0;
         let known = self.manager.topic_by_id(id);
         let own = self.manager.shared.options.broker_id;
-        let mut partitions = known.as_ref().map_or_else(HashMap::new, |known| known.partitions.clone());
-        let rules = LazyCell::new(|| self.rules(image, &topic.name, known.as_deref(), configs_changed));
+        let mut partitions =
+            known.as_ref().map_or_else(Cow::default, |known| Cow::Borrowed(&known.partitions));
+        let rules = LazyCell::new(|| self.rules(image, &topic.name, known.as_deref(), earlier.is_none()));
         let may_wait = !internal_topics::is_needed_by_cluster(&topic.name);
         // Deleted replicas may still have the names of its directories.
         let is_in_backlog = self.manager.backlog.lock().has(&topic.name);
         let (mut assigned, mut waiting) = (Vec::new(), BTreeSet::new());
+        let mut earlier_partitions = earlier.into_iter().flat_map(|earlier| &earlier.partitions);
         for (index, partition) in (0i32..).zip(&topic.partitions) {
+            // When a broker returns, each image changes a few partitions of many large topics.
+            let is_same = earlier_partitions.next().is_some_and(|earlier| Arc::ptr_eq(earlier, partition));
+            if is_same && known.as_ref().is_some_and(|known| !known.waiting.contains(&index)) {
+                continue;
+            }
             let is_here = partition.replicas.contains(&own);
             if !is_here {
-                if let Some(moved) = partitions.remove(&index) {
+                if partitions.contains_key(&index)
+                    && let Some(moved) = partitions.to_mut().remove(&index)
+                {
                     moved.remove().delete(&topic.name, moved.id(), renamed);
                 }
                 continue;
             }
-            if may_wait && !partitions.contains_key(&index) {
+            if let Some(replica) = partitions.get(&index) {
+                assigned.push((Arc::clone(replica), partition));
+                continue;
+            }
+            if may_wait {
                 if is_in_backlog || *creations_left == 0 {
                     waiting.insert(index);
                     continue;
                 }
                 *creations_left -= 1;
             }
-            let replica = partitions.entry(index).or_insert_with(|| {
-                self.manager.factory().create(image, id, &topic.name, index, &rules, partition)
-            });
-            assigned.push((Arc::clone(replica), partition));
+            let replica = self.manager.factory().create(image, id, &topic.name, index, &rules, partition);
+            partitions.to_mut().insert(index, Arc::clone(&replica));
+            assigned.push((replica, partition));
         }
         if !waiting.is_empty() {
             self.manager.backlog.lock().add(&topic.name, None);
             self.manager.backlog_grew.notify_one();
         }
-        let topic_replicas = Arc::new(TopicReplicas {
-            id,
-            name: Arc::clone(&topic.name),
-            partition_count: topic.partitions.len(),
-            partitions,
-            waiting,
-        });
+        let partition_count = topic.partitions.len();
+        let has_same_replicas = matches!(partitions, Cow::Borrowed(_))
+            && known
+                .as_ref()
+                .is_some_and(|known| known.partition_count == partition_count && known.waiting == waiting);
         // Findable before it has a role: the role's effects (fetchers, proposals) look it up.
-        {
+        if !has_same_replicas {
+            let (name, partitions) = (Arc::clone(&topic.name), partitions.into_owned());
+            let topic_replicas = Arc::new(TopicReplicas { id, name, partition_count, partitions, waiting });
             let mut topics = self.manager.topics.write();
             topics.by_name.insert(Arc::clone(&topic_replicas.name), id);
             topics.by_id.insert(id, topic_replicas);

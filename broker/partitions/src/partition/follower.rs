@@ -2,7 +2,7 @@
 //! again if its offsets are outside the leader's log. The fetcher calls this code.
 
 use bytes::Bytes;
-use ottla_ids::{LeaderEpoch, Offset};
+use ottla_ids::{BrokerId, LeaderEpoch, Offset};
 use ottla_log::{Log, LogError};
 use ottla_replica::Input;
 use ottla_replica::follower::{EpochEnd, truncation_offset};
@@ -74,6 +74,15 @@ pub(super) fn cut_for(log: &Log, log_start: Offset, diverging: EpochEnd) -> Offs
 }
 
 impl State {
+    /// The partition has another leader, or none.
+    pub(super) fn begin_to_follow(&mut self, leader: BrokerId, wakes: &mut Wakes) {
+        // The leader does not know an epoch without records, and would have the log truncated before it sends anything (I51).
+        if let Some(log) = self.log.as_mut().filter(|_| leader.is_known()) {
+            log.own_epochs().forget_empty();
+        }
+        self.waiting.wake_fetches(wakes);
+    }
+
     /// The log, if this replica follows in this leader epoch.
     pub(crate) fn followed_log(&self, leader_epoch: LeaderEpoch) -> Result<&Log, FollowError> {
         if !self.machine.is_follower() || self.machine.leader_epoch() != leader_epoch {

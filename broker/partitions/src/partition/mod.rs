@@ -401,7 +401,7 @@ impl Partition {
             Effect::BecameLeader { leader_epoch, start_offset } => {
                 self.leads.store(true, Ordering::Release);
                 if let Some(log) = &mut state.log {
-                    log.begin_leader_epoch(leader_epoch, start_offset);
+                    log.own_epochs().begin(leader_epoch, start_offset);
                 }
                 tracing::debug!(topic = %self.topic, partition = self.id.index, leader_epoch = leader_epoch.0, start_offset = start_offset.0, "leads");
             }
@@ -412,8 +412,8 @@ impl Partition {
                 state.waiting.release_all(wakes);
             }
             Effect::Follow { leader, leader_epoch } => {
+                state.begin_to_follow(leader, wakes);
                 self.shared.following.push(Following { id: self.id, leader, leader_epoch });
-                state.waiting.wake_fetches(wakes);
             }
             Effect::StopFollowing => {
                 self.shared.following.push(Following {

@@ -354,7 +354,8 @@ impl<'a> Move<'a> {
         }
         if let Some(epoch) = old.latest_epoch().filter(|epoch| Some(*epoch) > copy.latest_epoch()) {
             // A leader has begun, and has written nothing yet.
-            copy.begin_leader_epoch(epoch, copy.end_offset());
+            let end_offset = copy.end_offset();
+            copy.own_epochs().begin(epoch, end_offset);
         }
         copy.update_high_watermark(state.machine.high_watermark());
         copy.rename_directory(path)

@@ -110,6 +110,40 @@ fn role(leader: i32, epochs: (i32, i32), isr: &[i32]) -> Record {
     Record::Partition(partition_record(leader, epochs, isr))
 }
 
+/// When a broker returns, each image changes a few partitions of many large topics.
+#[test]
+fn an_image_leaves_the_other_partitions_of_a_topic_alone() {
+    let node = Node::new(&image(1, 2, 1, (5, 0), &[1, 2]));
+    let (replicas, other) =
+        (node.manager.topic_by_name(TOPIC).unwrap(), node.manager.by_name(TOPIC, 1).unwrap());
+    let (done, is_done) = std::sync::mpsc::channel();
+    std::thread::scope(|scope| {
+        let _locked = other.lock();
+        scope.spawn(|| {
+            node.hears(vec![role(2, (6, 1), &[1, 2])]);
+            done.send(()).unwrap();
+        });
+        is_done.recv_timeout(std::time::Duration::from_secs(60)).unwrap();
+    });
+    assert_eq!((node.partition().is_leader(), other.is_leader()), (false, true));
+    assert!(Arc::ptr_eq(&replicas, &node.manager.topic_by_name(TOPIC).unwrap()), "the list was not copied");
+}
+
+/// Otherwise the next leader would find an epoch that it does not know, and have the log truncated before it sends anything.
+#[test]
+fn a_former_leader_fetches_with_the_epoch_of_its_last_record() {
+    let node = Node::new(&image(1, 1, 1, (5, 0), &[1, 2]));
+    node.append();
+    let epoch_when_following = |epoch| {
+        node.hears(vec![role(2, (epoch, epoch), &[1, 2])]);
+        node.partition().as_follower(LeaderEpoch(epoch)).fetch_position().unwrap().last_fetched_epoch
+    };
+    assert_eq!(epoch_when_following(6), LeaderEpoch(5));
+    node.hears(vec![role(1, (7, 7), &[1, 2])]);
+    node.hears(vec![role(1, (8, 8), &[1, 2])]);
+    assert_eq!(epoch_when_following(9), LeaderEpoch(5));
+}
+
 /// The follower is suspended. Somebody raises the minimum, and then the controller fences the follower. Neither state of the cluster
 /// allows the leader to acknowledge a record that only it has.
 #[test]
