@@ -60,9 +60,10 @@ def call(port, api, body):
         return Answer(answers.read(struct.unpack(">i", answers.read(4))[0])[4:])
 
 
-def described(port):
-    """The port of the leader, or None, and the size of the ISR, by topic and partition."""
-    answer, ports, partitions = call(port, METADATA, struct.pack(">i?", -1, False)), {}, {}
+def described(port, names=None):
+    """The port of the leader, or None, and the size of the ISR, by topic and partition. Without names, of all topics."""
+    asked = struct.pack(">i", len(names) if names else -1) + b"".join(map(text, names or []))
+    answer, ports, partitions = call(port, METADATA, asked + struct.pack(">?", False)), {}, {}
     answer.take(">i")
     for _ in range(answer.count()):
         broker, _host, broker_port, _rack = answer.count(), answer.text(), answer.count(), answer.text()
@@ -127,9 +128,11 @@ def write_to_all(port, topics):
 
 
 def await_in_sync(port, topics, replicas):
-    def is_whole():
-        partitions = described(port)
-        states = (partitions.get((topic, index), (None, 0)) for topic, count in topics for index in range(count))
+    """Waits for one topic after the other: asking for 100,000 partitions again and again takes most of a core from the nodes."""
+    def is_whole(topic, count):
+        partitions = described(port, [topic])
+        states = (partitions.get((topic, index), (None, 0)) for index in range(count))
         return all(leader and in_sync == replicas for leader, in_sync in states)
 
-    repeat_until("all replicas are in sync", is_whole)
+    for topic in topics:
+        repeat_until("all replicas are in sync", lambda: is_whole(*topic))
