@@ -6,6 +6,9 @@
 
 use ottla_metadata::image::{BrokerId, MetadataImage, PartitionImage};
 
+/// The count of replicas that are behind stops here. A broker that catches up counts them again for each image.
+const COUNTED_MAX: usize = 1_000;
+
 /// Why a broker is not ready.
 #[derive(Debug, Default)]
 pub(crate) struct Readiness {
@@ -30,7 +33,8 @@ impl Readiness {
         }
         let behind = behind(image, broker);
         if behind > 0 {
-            return Some(format!("replicas that are not in sync yet: {behind}"));
+            let or_more = if behind == COUNTED_MAX { " or more" } else { "" };
+            return Some(format!("replicas that are not in sync yet: {behind}{or_more}"));
         }
         let unserved = unserved();
         self.was_ready = unserved == 0;
@@ -48,7 +52,7 @@ fn behind(image: &MetadataImage, broker: BrokerId) -> usize {
             && !partition.isr.contains(&broker)
             && !partition.adding_replicas.contains(&broker)
     };
-    partitions.filter(is_behind).count()
+    partitions.filter(is_behind).take(COUNTED_MAX).count()
 }
 
 #[cfg(test)]
@@ -58,6 +62,12 @@ mod tests {
     use super::*;
 
     const OTHER: BrokerId = BrokerId(2);
+
+    #[test]
+    fn not_all_of_very_many_replicas_are_counted() {
+        let why_not = Readiness::default().why_not(false, &image(1, 1_001, 1, (0, 0), &[1]), OTHER, || 0);
+        assert_eq!(why_not.as_deref(), Some("replicas that are not in sync yet: 1000 or more"));
+    }
 
     #[test]
     fn a_broker_is_ready_when_it_serves_and_its_replicas_are_in_sync() {
