@@ -10,6 +10,7 @@
 //! A pass reads and writes without the partition's lock and takes it only to rename files. If a log cannot be
 //! compacted, the broker logs its name, counts it and does not try again until it restarts. The other logs are still compacted.
 
+use std::cell::Cell;
 use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -335,6 +336,8 @@ impl Cleaner {
         // The bytes of all passes that have shared the rate with this one, if they were as fast.
         let mut done = 0_u64;
         let mut give_way = GiveWay::default();
+        // A sync that stalls once does not make the log a slow one.
+        let swaps_ms = Cell::new(0);
         let mut throttle = |bytes: u64| {
             let step_back = || {
                 let paused_at_ms = self.now_ms();
@@ -351,11 +354,14 @@ impl Cleaner {
                 std::thread::sleep(Duration::from_secs_f64(due.min(1.0)));
                 time.leave_out(self.now_ms().saturating_sub(paused_at_ms));
             }
+            time.leave_out(swaps_ms.take());
             time.count(bytes);
             !self.stop.is_cancelled() && (lane == Lane::Slow || !time.is_slow(self.now_ms()))
         };
         let mut swap = |group| {
+            let began_ms = self.now_ms();
             let old = Self::swap(partition, group)?;
+            swaps_ms.set(swaps_ms.get() + self.now_ms().saturating_sub(began_ms));
             self.manager.directories().delete_later(
                 self.manager.shared(),
                 partition.rules().file_delete_delay_ms(),
@@ -364,6 +370,7 @@ impl Cleaner {
             Ok(())
         };
         let report = compact(&plan, map, &mut throttle, &mut swap)?;
+        time.leave_out(swaps_ms.take());
         let mut state = partition.lock();
         let log = state.log.as_mut().ok_or(CompactionError::Superseded)?;
         Ok(log.compaction().finish(plan, &report).map(|next| (next, report)))

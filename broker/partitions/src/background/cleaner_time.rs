@@ -13,7 +13,7 @@ const BYTES_PER_MS_MIN: u64 = 8_000;
 /// How far one pass has come. Times are in milliseconds of a clock that never goes back.
 #[derive(Debug)]
 pub(super) struct PassTime {
-    /// Moves on with each pause for other threads or for `log.cleaner.io.max.bytes.per.second`, which is not the log's fault.
+    /// Moves on with each pause for a swap, for other threads or for `log.cleaner.io.max.bytes.per.second`, which is not the log's fault.
     began_ms: u64,
     free_ms: u64,
     bytes: u64,
