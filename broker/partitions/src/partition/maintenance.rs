@@ -145,6 +145,7 @@ impl Maintenance<'_> {
     /// Moves the log start and the local start as far as retention allows. The log then deletes the segments before the local start.
     fn apply_tier_retention(&self, state: &mut State, now_ms: i64, wakes: &mut Wakes) {
         if std::mem::take(&mut state.has_unused_tier_files)
+            && state.tier.is_none()
             && let Some(Err(error)) = state.log.as_ref().map(|log| TierFile::remove_all(log.directory()))
         {
             self.partition.broken(state, &error, wakes);
