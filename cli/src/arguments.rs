@@ -6,7 +6,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use ottla_commands::Global;
 
-use crate::command::{adopt, dev, server};
+use crate::command::{dev, server};
 
 /// Run and manage an event-streaming cluster that speaks the Kafka protocol.
 #[derive(Debug, Parser)]
@@ -38,7 +38,7 @@ pub(crate) enum Command {
     Server(server::Server),
     /// Prepare or undo the take-over of Apache Kafka's disks
     #[command(subcommand)]
-    Adopt(adopt::Adopt),
+    Adopt(ottla_commands::Adopt),
     #[command(flatten)]
     Other(ottla_commands::Command),
 }

@@ -11,14 +11,19 @@
 //! | [`output`], [`failure`], `wrong_port` | results, error messages and exit codes |
 //! | [`parse`], `calendar`, `confirm`, [`scram`], [`signals`] | what the user types: values, dates, answers, passwords, Ctrl-C |
 //! | [`node_config`], [`secret_files`] | reads and checks a node's properties |
+//! | [`claims`], `disk_users` | checks who owns and who uses a node's disks, before the node writes anything |
+//! | [`adopt`] | prepares a new cluster with the data of Apache Kafka |
 //! | `doctor` | checks a machine |
 
 mod access;
 mod admin;
+pub mod adopt;
 mod bootstrap;
 mod calendar;
+pub mod claims;
 mod command;
 mod confirm;
+mod disk_users;
 mod doctor;
 pub mod failure;
 mod global;
@@ -34,4 +39,5 @@ pub mod signals;
 mod wrong_port;
 
 pub use command::Command;
+pub use command::adopt::Adopt;
 pub use global::Global;

@@ -15,11 +15,11 @@ use ottla_link::{ControlRuntime, control_runtime};
 use ottla_proto::metadata::MetadataRecord;
 
 use crate::allocator;
-use crate::server::adopt::{self, Beginning};
-use crate::server::claims::{self, Claims};
 use crate::server::node::Node;
 use crate::server::ports::Ports;
 use crate::server::{limits, logging};
+use ottla_commands::adopt::{self, Beginning};
+use ottla_commands::claims::{self, Claims};
 
 /// The arguments.
 #[derive(Debug, Args)]

@@ -37,14 +37,14 @@ use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 use uuid::Uuid;
 
-use super::adopt::roll_call::{self, RollCall};
-use super::adopt::{Beginning, progress};
 use super::client_ports::ClientPorts;
 use super::grpc_port::GrpcPort;
 use super::options::{self, Shared};
 use super::own_thread;
 use super::ports::Ports;
 use super::secret;
+use ottla_commands::adopt::roll_call::{self, RollCall};
+use ottla_commands::adopt::{Beginning, progress};
 
 /// The other controllers get so long to say which cluster they belong to.
 const STRANGERS_PATIENCE: Duration = Duration::from_millis(500);

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use ottla_tests::{Cluster, eventually};
 use ottla_wire::records::{BatchBuilder, BatchOptions};
 
-const KAFKA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../cli/src/server/adopt/testdata");
+const KAFKA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../cli/commands/src/adopt/testdata");
 pub(crate) const METADATA_LOG: &str = "__cluster_metadata-0";
 /// Kept for ever, and for a year, by Kafka's settings.
 const LEDGER: (&str, &str, i32) = ("ledger", "h39tFpxYSg6YbsfFTed0fQ", 1);

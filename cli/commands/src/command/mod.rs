@@ -1,6 +1,7 @@
 //! One file for each command word.
 
 mod acl;
+pub(crate) mod adopt;
 mod apply;
 mod broker;
 mod cluster;

@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use crate::failure::{Failure, Failures};
+use crate::node_config::NodeConfig;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use ottla_commands::failure::{Failure, Failures};
-use ottla_commands::node_config::NodeConfig;
 use ottla_controller::MESSAGE_BYTES_MAX;
 use ottla_link::NodeStatus;
 use ottla_metadata::kafka::{self, Verdict};
@@ -28,34 +28,41 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// A controller that does not decide accepts no connections until it has the agreement.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The controller that decides stays this long after a refusal, so that the other nodes can show the reason too.
-pub(crate) const REFUSAL_LINGER: Duration = Duration::from_secs(2);
+pub const REFUSAL_LINGER: Duration = Duration::from_secs(2);
 /// The name of this step at `/readyz`.
 const STATUS_PART: &str = "take-over";
 
 /// Answers reports.
-pub(crate) enum RollCall {
+pub enum RollCall {
     /// On the controller that decides, until it has.
-    Open { own: i32, voters: Vec<i32>, heard: Mutex<Heard> },
+    Open {
+        /// This controller's node id.
+        own: i32,
+        /// The node ids of all controllers that vote.
+        voters: Vec<i32>,
+        /// The reports so far.
+        heard: Mutex<Heard>,
+    },
     /// On every controller that has stored the agreement.
     Closed(Arc<Agreement>),
 }
 
 /// The latest report of each node, and what follows from them.
 #[derive(Default)]
-pub(crate) struct Heard {
+pub struct Heard {
     reports: BTreeMap<i32, NodeReport>,
     verdict: Option<Verdict>,
 }
 
 impl RollCall {
     /// The service of the controller that decides; `None`: this is another node.
-    pub(crate) fn open(report: &NodeReport) -> Option<Self> {
+    pub fn open(report: &NodeReport) -> Option<Self> {
         let (own, voters) = (report.node_id, report.configured_voters.clone());
         (voters.first() == Some(&own)).then(|| Self::Open { own, voters, heard: Mutex::default() })
     }
 
     /// Adds the service to those of a listener, for nodes only.
-    pub(crate) fn add_to(self, routes: &mut RoutesBuilder, gate: Gate) {
+    pub fn add_to(self, routes: &mut RoutesBuilder, gate: Gate) {
         let server = TakeOverServer::new(self).max_decoding_message_size(MESSAGE_BYTES_MAX);
         routes.add_service(InterceptedService::new(server, gate));
     }
@@ -106,7 +113,7 @@ impl TakeOver for RollCall {
 }
 
 /// Reports to all controllers until one of them has the agreement or refuses, however long that takes.
-pub(crate) async fn report(
+pub async fn report(
     config: &NodeConfig,
     report: &NodeReport,
     dial: &Dial,

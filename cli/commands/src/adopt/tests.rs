@@ -12,7 +12,7 @@ use super::one_node::{FIRST_PRODUCER_ID, without_settings};
 use super::progress::{end, undo, was_cut_short};
 use super::*;
 
-const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/server/adopt/testdata");
+const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/adopt/testdata");
 /// Topics of the fixture, as `partition.metadata` names them, and how many partitions they have.
 const TOPICS: [(&str, &str, i32); 4] = [
     ("ledger", "h39tFpxYSg6YbsfFTed0fQ", 1),
@@ -67,9 +67,7 @@ impl Disk {
 
     fn adopt(&self, set: &[(&str, &str)]) -> Result<MetadataImage, String> {
         let mut beginning = Beginning::default();
-        beginning
-            .adopt(&self.config(set))
-            .map_err(|error| ottla_commands::failure::messages(&error).join("\n"))?;
+        beginning.adopt(&self.config(set)).map_err(|error| crate::failure::messages(&error).join("\n"))?;
         assert_eq!(beginning.cluster_id.as_deref(), Some("MkU3OEVBNTcwNTJENDM2Qg"));
         Ok(MetadataImage::default().apply(LogIndex(1), &beginning.records).unwrap().0)
     }
@@ -245,7 +243,7 @@ fn what_cannot_be_read_or_is_of_zookeeper_changes_nothing() {
 fn the_file_of_a_broker_with_zookeeper_is_refused_with_the_first_step() {
     let refusal = refuse_zookeeper_file("broker.id=1\nzookeeper.connect = zk:2181\n#process.roles=broker\n")
         .unwrap_err();
-    assert!(ottla_commands::failure::messages(&refusal.into())[1].contains("finish its migration to KRaft"));
+    assert!(crate::failure::messages(&refusal.into())[1].contains("finish its migration to KRaft"));
     assert_eq!(refuse_zookeeper_file("process.roles=broker\nzookeeper.connect=zk:2181\n"), Ok(()));
 }
 
@@ -262,8 +260,7 @@ fn a_move_that_has_left_only_its_copy_is_refused() {
 #[test]
 fn one_of_several_nodes_needs_its_whole_metadata_log_and_a_list_of_voters() {
     let refusal = |disk: &Disk, set: &[(&str, &str)]| {
-        ottla_commands::failure::messages(&Beginning::default().adopt(&disk.config(set)).unwrap_err())
-            .join("\n")
+        crate::failure::messages(&Beginning::default().adopt(&disk.config(set)).unwrap_err()).join("\n")
     };
     let disk = Disk::new();
     let dynamic = [("controller.quorum.bootstrap.servers", "a:1,b:1")];

@@ -7,8 +7,8 @@ use std::fs::File;
 use std::io::{BufReader, ErrorKind, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
+use crate::node_config::NodeConfig;
 use bytes::Bytes;
-use ottla_commands::node_config::NodeConfig;
 use ottla_metadata::kafka::{KafkaLog, KafkaLogError, KafkaLogReader};
 use ottla_wire::records::{Batch, BatchHeader, HEADER_BYTES};
 use serde::Deserialize;

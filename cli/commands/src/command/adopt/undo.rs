@@ -1,15 +1,15 @@
 //! `ottla adopt undo`: removes what an unfinished take-over has left. `docs/adr/003-taking-over-a-cluster.md` explains why it cannot
 //! undo a finished one.
 
+use crate::failure::Failure;
+use crate::output::{Output, lines};
 use anyhow::Context;
 use clap::Args;
-use ottla_commands::failure::Failure;
-use ottla_commands::output::{Output, lines};
 use serde::Serialize;
 
 use super::Nodes;
-use crate::server::adopt::progress;
-use crate::server::{claims, disk_users};
+use crate::adopt::progress;
+use crate::{claims, disk_users};
 
 /// The arguments.
 #[derive(Debug, Args)]
@@ -17,7 +17,7 @@ use crate::server::{claims, disk_users};
     after_help = "Example:\n  ottla adopt undo server.properties --dry-run\n\nStop Ottla on all nodes first. \
                         Once a broker has opened its logs, the command refuses and changes nothing."
 )]
-pub(crate) struct Undo {
+pub struct Undo {
     #[command(flatten)]
     nodes: Nodes,
     /// Only check whether the disks can go back to Kafka

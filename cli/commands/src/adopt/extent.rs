@@ -5,8 +5,8 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use crate::failure::Failure;
 use anyhow::Context;
-use ottla_commands::failure::Failure;
 use ottla_log::index::{Entry, Position};
 use ottla_wire::records::{BatchError, BatchHeader, HEADER_BYTES};
 

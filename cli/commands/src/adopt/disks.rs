@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use ottla_commands::failure::Failure;
-use ottla_commands::node_config::NodeConfig;
+use crate::failure::Failure;
+use crate::node_config::NodeConfig;
 use ottla_log::directory::{self, FoundDirectory, Kind};
 use ottla_metadata::kafka::{KafkaPartition, names_directory, where_is_the_directory};
 use uuid::Uuid;

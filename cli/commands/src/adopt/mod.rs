@@ -19,17 +19,17 @@ mod disks;
 mod extent;
 mod metadata_log;
 mod one_node;
-pub(crate) mod progress;
-pub(crate) mod roll_call;
+pub mod progress;
+pub mod roll_call;
 mod survey;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ottla_commands::failure::Failure;
-use ottla_commands::node_config::NodeConfig;
-use ottla_commands::output::counted;
+use crate::failure::Failure;
+use crate::node_config::NodeConfig;
+use crate::output::counted;
 use ottla_metadata::kafka;
 use ottla_proto::metadata::MetadataRecord;
 use ottla_proto::metadata::metadata_record::Record;
@@ -47,21 +47,21 @@ const OWN_THE_FILES: &str =
 
 /// What a cluster that is formed begins with.
 #[derive(Debug, Default)]
-pub(crate) struct Beginning {
+pub struct Beginning {
     /// Beside the cluster's own records.
-    pub(crate) records: Vec<MetadataRecord>,
+    pub records: Vec<MetadataRecord>,
     /// `None`: drawn at random.
-    pub(crate) cluster_id: Option<String>,
+    pub cluster_id: Option<String>,
     /// The cluster that the log directories belong to although its metadata are not here: none is formed in its place.
-    pub(crate) disks_of: Option<String>,
+    pub disks_of: Option<String>,
     /// Kafka's disks are taken over.
-    pub(crate) adopts: bool,
+    pub adopts: bool,
     /// What will not be as it was in Kafka: a sentence each.
-    pub(crate) differences: Vec<String>,
+    pub differences: Vec<String>,
     /// What this node has to tell the controllers, if Kafka had several nodes.
-    pub(crate) report: Option<NodeReport>,
+    pub report: Option<NodeReport>,
     /// What these nodes have agreed on.
-    pub(crate) agreement: Option<Arc<Agreement>>,
+    pub agreement: Option<Arc<Agreement>>,
     /// Partitions without a record, of which Kafka had not written down yet what topic they are of.
     unnamed: Vec<(PathBuf, Uuid)>,
 }
@@ -74,7 +74,7 @@ impl From<Vec<MetadataRecord>> for Beginning {
 
 impl Beginning {
     /// Adds what Kafka has left. Changes nothing on disk.
-    pub(crate) fn adopt(&mut self, config: &NodeConfig) -> anyhow::Result<()> {
+    pub fn adopt(&mut self, config: &NodeConfig) -> anyhow::Result<()> {
         let given = std::mem::take(&mut self.records);
         match self.survey(config)? {
             None => self.announce(),
@@ -109,13 +109,13 @@ impl Beginning {
     }
 
     /// Reads the agreement that an earlier start has stored. A controller hands it to the nodes that do not have it yet.
-    pub(crate) fn recall(&mut self, config: &NodeConfig) -> anyhow::Result<()> {
+    pub fn recall(&mut self, config: &NodeConfig) -> anyhow::Result<()> {
         self.agreement = progress::agreement(&config.metadata_dir)?.map(Arc::new);
         Ok(())
     }
 
     /// Takes what the nodes have agreed on, if the disks still fit it: Kafka may have run while this node waited. Blocks.
-    pub(crate) fn agree(&mut self, config: &NodeConfig, agreement: Arc<Agreement>) -> anyhow::Result<()> {
+    pub fn agree(&mut self, config: &NodeConfig, agreement: Arc<Agreement>) -> anyhow::Result<()> {
         super::disk_users::refuse_used(config, true)?;
         let report = Survey::read(config)?.report;
         roll_call::refuse(kafka::admit(&agreement, &report))?;
@@ -148,7 +148,7 @@ impl Beginning {
     }
 
     /// Before the cluster is formed: from now on the take-over has begun. Blocks.
-    pub(crate) fn begin(&self, metadata_dir: &Path) -> std::io::Result<()> {
+    pub fn begin(&self, metadata_dir: &Path) -> std::io::Result<()> {
         if !self.adopts {
             return Ok(());
         }
@@ -196,7 +196,7 @@ fn of_zookeeper() -> Failure {
 }
 
 /// The property file of a broker that uses ZooKeeper lacks so much that its other problems would only confuse.
-pub(crate) fn refuse_zookeeper_file(text: &str) -> Result<(), Failure> {
+pub fn refuse_zookeeper_file(text: &str) -> Result<(), Failure> {
     let sets = |name: &str| {
         text.lines().any(|line| line.split(['=', ':']).next().is_some_and(|key| key.trim() == name))
     };

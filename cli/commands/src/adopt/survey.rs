@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
+use crate::failure::Failure;
+use crate::node_config::NodeConfig;
 use bytes::Bytes;
-use ottla_commands::failure::Failure;
-use ottla_commands::node_config::NodeConfig;
 use ottla_log::directory;
 use ottla_metadata::config::get_i32;
 use ottla_proto::take_over::{LogDirectory, NodeReport, Replica};

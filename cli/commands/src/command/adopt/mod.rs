@@ -5,17 +5,17 @@ mod undo;
 
 use std::path::PathBuf;
 
+use crate::failure::Failure;
+use crate::node_config::{self, Findings, NodeConfig};
+use crate::output::Output;
+use crate::parse;
 use clap::{Args, Subcommand};
-use ottla_commands::failure::Failure;
-use ottla_commands::node_config::{self, Findings, NodeConfig};
-use ottla_commands::output::Output;
-use ottla_commands::parse;
 
-use crate::server::adopt::refuse_zookeeper_file;
+use crate::adopt::refuse_zookeeper_file;
 
 /// A command.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Adopt {
+pub enum Adopt {
     /// Show what --adopt would take over from Kafka's disks, and what is in the way. Changes nothing
     Check(check::Check),
     /// Give the disks back to Kafka after a take-over that has not finished
@@ -23,7 +23,8 @@ pub(crate) enum Adopt {
 }
 
 impl Adopt {
-    pub(crate) fn run(&self, output: Output) -> anyhow::Result<()> {
+    /// Runs the check or the undo.
+    pub fn run(&self, output: Output) -> anyhow::Result<()> {
         match self {
             Self::Check(check) => check.run(output),
             Self::Undo(undo) => undo.run(output),

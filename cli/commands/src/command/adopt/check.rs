@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use crate::failure::{self, Silent};
+use crate::node_config::NodeConfig;
+use crate::output::{self, Output, counted};
 use clap::Args;
-use ottla_commands::failure::{self, Silent};
-use ottla_commands::node_config::NodeConfig;
-use ottla_commands::output::{self, Output, counted};
 use ottla_metadata::kafka::{self, Verdict};
 use ottla_proto::take_over::{KafkaState, NodeReport};
 use serde::Serialize;
 
 use super::{Loaded, Nodes};
-use crate::server::adopt::{Beginning, Counts, Survey};
-use crate::server::claims::{self, Claims};
-use crate::server::disk_users;
+use crate::adopt::{Beginning, Counts, Survey};
+use crate::claims::{self, Claims};
+use crate::disk_users;
 
 /// Rough figures for the estimate: the roll call and the first elections, opening one replica, and checking records after an
 /// unclean shutdown.
@@ -27,7 +27,7 @@ const CHECKED_BYTES_PER_MS: u64 = 100_000;
     after_help = "Example:\n  ottla adopt check server.properties\n\nKafka may still be running. Run the command \
                         on every node. The exit code is 1 if something is in the way."
 )]
-pub(crate) struct Check {
+pub struct Check {
     #[command(flatten)]
     nodes: Nodes,
 }

@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use ottla_commands::failure::Failure;
-use ottla_commands::node_config::NodeConfig;
+use crate::failure::Failure;
+use crate::node_config::NodeConfig;
 use ottla_log::directory;
 
 /// A directory of this node that Kafka or Ottla is using, and the process in words.
@@ -16,7 +16,7 @@ fn first_user(paths: impl IntoIterator<Item = impl AsRef<Path>>) -> Option<(Path
 }
 
 /// Two servers on one disk would ruin it.
-pub(super) fn refuse_used(config: &NodeConfig, adopts: bool) -> Result<(), Failure> {
+pub(crate) fn refuse_used(config: &NodeConfig, adopts: bool) -> Result<(), Failure> {
     let used =
         first_user(&config.log_dirs).or_else(|| first_user(config.metadata_dir.parent().filter(|_| adopts)));
     let Some((path, user)) = used else { return Ok(()) };

@@ -10,9 +10,9 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use crate::failure::Failure;
+use crate::node_config::NodeConfig;
 use bytes::Bytes;
-use ottla_commands::failure::Failure;
-use ottla_commands::node_config::NodeConfig;
 use ottla_metadata::config::{self, CLEANUP_ENABLE};
 use ottla_metadata::internal_topics;
 use ottla_metadata::kafka::{KafkaLog, KafkaPartition, setting};

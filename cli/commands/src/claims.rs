@@ -3,17 +3,17 @@
 
 use std::path::{Path, PathBuf};
 
-use ottla_commands::failure::Failure;
-use ottla_commands::node_config::NodeConfig;
+use crate::failure::Failure;
+use crate::node_config::NodeConfig;
 use ottla_controller::IdentityError;
 use ottla_log::directory::{self, Kind, Owner};
 
-use super::adopt::{self, progress};
-use super::disk_users::refuse_used;
+use crate::adopt::{self, progress};
+use crate::disk_users::refuse_used;
 
 /// What the disks say.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Claims {
+pub enum Claims {
     /// The node has metadata of its own, or has never been part of a cluster: it starts.
     Clear,
     /// Kafka's disks are to be taken over.
@@ -23,7 +23,7 @@ pub(crate) enum Claims {
 }
 
 /// Looks at every directory, and refuses what cannot go well. `adopts`: the start was asked to take over Kafka's disks.
-pub(crate) fn look(config: &NodeConfig, adopts: bool) -> anyhow::Result<Claims> {
+pub fn look(config: &NodeConfig, adopts: bool) -> anyhow::Result<Claims> {
     refuse_doubles(config)?;
     refuse_used(config, adopts)?;
     let claims = look_at_owners(config, adopts)?;
@@ -232,7 +232,7 @@ fn refuse_other_place(config: &NodeConfig) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
-    use ottla_commands::node_config::NodeConfig;
+    use crate::node_config::NodeConfig;
     use uuid::Uuid;
 
     use super::*;
@@ -265,7 +265,7 @@ mod tests {
             let before = self.files();
             let seen = look(&config.unwrap_or_else(|| panic!("{findings:?}")), adopts);
             assert_eq!(self.files(), before, "a look writes nothing");
-            seen.map_err(|error| ottla_commands::failure::messages(&error).join("\n"))
+            seen.map_err(|error| crate::failure::messages(&error).join("\n"))
         }
 
         fn files(&self) -> Vec<PathBuf> {

@@ -12,9 +12,9 @@
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
+use crate::failure::Failure;
+use crate::node_config::NodeConfig;
 use anyhow::Context;
-use ottla_commands::failure::Failure;
-use ottla_commands::node_config::NodeConfig;
 use ottla_controller::dump::{self, EntryContent};
 use ottla_proto::metadata::metadata_record::Record;
 use ottla_proto::take_over::Agreement;
@@ -84,7 +84,7 @@ pub(crate) fn refuse_if_kafka_ran(config: &NodeConfig) -> Result<(), Failure> {
 }
 
 /// The cluster knows everything that was taken over, and from now on this node may write to its logs.
-pub(crate) fn end(metadata_dir: &Path) -> io::Result<()> {
+pub fn end(metadata_dir: &Path) -> io::Result<()> {
     match std::fs::remove_file(metadata_dir.join(MARKER)) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),
@@ -95,7 +95,7 @@ pub(crate) fn end(metadata_dir: &Path) -> io::Result<()> {
 
 /// If the broker was never registered, no log was written to yet: without the new metadata directory the disks are Kafka's again,
 /// which does not start beside one. The marker goes last, so that this can be repeated after a crash.
-pub(crate) fn undo(metadata_dir: &Path) -> io::Result<()> {
+pub fn undo(metadata_dir: &Path) -> io::Result<()> {
     if !was_cut_short(metadata_dir) {
         return Ok(());
     }
