@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
+use ottla_link::log_limit::LogLimit;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tonic::service::{InterceptorLayer, Routes};
@@ -47,7 +48,10 @@ pub fn serve(
         };
         tokio::select! {
             served = serving => if let Err(error) = served {
-                tracing::error!(%error, "the gRPC server stopped");
+                static STOPPED: LogLimit = LogLimit::of_troubles();
+                if let Some(left_out) = STOPPED.line(&()) {
+                    tracing::error!(%error, left_out, "the gRPC server stopped");
+                }
             },
             () = drained => {}
         }
