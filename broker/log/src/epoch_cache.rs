@@ -92,6 +92,20 @@ impl EpochCache {
         self.assign(*last, *last_start)
     }
 
+    /// Adds the epochs of records that lie before the first entry. That entry's own epoch may begin earlier than it says.
+    pub(crate) fn prepend(&mut self, mut earlier: Vec<(LeaderEpoch, Offset)>) -> Result<(), LogError> {
+        let Some((first, _)) = self.entries.first().copied() else { return self.assign_all(&earlier) };
+        earlier.retain(|(epoch, _)| epoch.is_known() && *epoch <= first);
+        let Some((last, _)) = earlier.last().copied() else { return Ok(()) };
+        self.entries.splice(..usize::from(last == first), earlier);
+        self.write()
+    }
+
+    /// Where the first known epoch begins.
+    pub(crate) fn first_offset(&self) -> Option<Offset> {
+        self.entries.first().map(|(_, start)| *start)
+    }
+
     /// Notes that an epoch begins at an offset, which is the log's end. The file hears of it with the first record: a broker that
     /// starts begins an epoch in each of its logs, and most see no record in it. True: the epoch is new.
     pub(crate) fn begin(&mut self, epoch: LeaderEpoch, start: Offset) -> bool {

@@ -357,24 +357,35 @@ pub(crate) fn find_end(active: &mut Segment, report: &mut LoadReport) -> Result<
     Ok(end)
 }
 
-/// Removes epochs after the end of the log. If the file is missing, it is built again from the batches.
+/// Makes the epochs cover the log's records: none begins after its end, and those that the file lacks come from the batches.
 fn repair_epochs(epochs: &mut EpochCache, has_epochs: bool, segments: &Segments) -> Result<(), LogError> {
     epochs.truncate_from_end(segments.end_offset())?;
-    if has_epochs && (epochs.latest().is_some() || segments.end_offset() == segments.log_start_offset()) {
-        return Ok(());
+    match epochs.first_offset() {
+        // The file forgets deleted records before the checkpoint has the new log start. A crash in between brings them back.
+        Some(first) if first > segments.log_start_offset() => epochs.prepend(epochs_before(segments, first)?),
+        Some(_) => Ok(()),
+        None if has_epochs && segments.end_offset() == segments.log_start_offset() => Ok(()),
+        None => epochs.assign_all(&epochs_before(segments, Offset::MAX)?),
     }
+}
+
+/// The epochs of the batches that begin before an offset, with their first offsets.
+fn epochs_before(segments: &Segments, end: Offset) -> Result<Vec<(LeaderEpoch, Offset)>, LogError> {
     let mut found = Vec::new();
     for segment in segments.all() {
         let file = segment.file()?;
         let mut headers = Headers::new(&file, 0);
         while let Some((header, _)) = headers.advance(segment)? {
+            if Offset(header.base_offset) >= end {
+                return Ok(found);
+            }
             let epoch = LeaderEpoch(header.partition_leader_epoch);
             if found.last().is_none_or(|(last, _)| *last < epoch) {
                 found.push((epoch, Offset(header.base_offset)));
             }
         }
     }
-    epochs.assign_all(&found)
+    Ok(found)
 }
 
 /// Finishes the swaps that a crash has interrupted; gives the files that are there then.

@@ -97,6 +97,24 @@ fn times_are_found_without_time_indexes() {
     );
 }
 
+/// Without their epochs, a follower would truncate them as records that its leader never had.
+#[test]
+fn deleted_records_that_a_crash_brings_back_have_their_epochs() {
+    for deleted_before in 1..=6 {
+        let directory = tempfile::tempdir().unwrap();
+        let mut log = create(directory.path(), config());
+        for n in 0..6 {
+            log.append_as_leader(&plain(1, n.into()), LeaderEpoch(n / 2)).unwrap();
+        }
+        let expected = log.epoch_starts();
+        log.increment_log_start_offset(Offset(deleted_before)).unwrap();
+        drop(log);
+        let log = open(directory.path(), OpenOptions::default());
+        assert_eq!(log.log_start_offset(), Offset::ZERO);
+        assert_eq!(log.epoch_starts(), expected, "deleted before {deleted_before}");
+    }
+}
+
 #[test]
 fn truncation_below_the_log_start_takes_it_along() {
     let directory = tempfile::tempdir().unwrap();
