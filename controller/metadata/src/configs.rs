@@ -18,8 +18,11 @@ pub(crate) fn bytes_of(resource: &str, values: &BTreeMap<String, String>) -> usi
     if values.is_empty() {
         return 0;
     }
-    let one = |(name, value): (&String, &String)| VALUE_BYTES + resource.len() + name.len() + value.len();
-    RESOURCE_BYTES + values.iter().map(one).sum::<usize>()
+    RESOURCE_BYTES + values.iter().map(|(name, value)| setting_bytes(resource, name, value)).sum::<usize>()
+}
+
+fn setting_bytes(resource: &str, name: &str, value: &str) -> usize {
+    VALUE_BYTES + resource.len() + name.len() + value.len()
 }
 
 /// The configs of all resources.
@@ -66,8 +69,15 @@ impl Configs {
         self.bytes.get(&kind).copied().unwrap_or(0)
     }
 
-    fn weigh(&mut self, resource: &ConfigResource, before: usize) {
-        let after = self.get(resource).map_or(0, |values| bytes_of(&resource.name, values));
+    /// The part of [`bytes_of`] a resource that can change with one setting. Tiered storage keeps a setting for each topic in a single
+    /// resource, so a change must not look at the others.
+    fn bytes_at(&self, resource: &ConfigResource, name: &str) -> usize {
+        self.get(resource).map_or(0, |values| {
+            RESOURCE_BYTES + values.get(name).map_or(0, |value| setting_bytes(&resource.name, name, value))
+        })
+    }
+
+    fn weigh(&mut self, resource: &ConfigResource, before: usize, after: usize) {
         let all = self.bytes(resource.kind) - before + after;
         if all == 0 {
             self.bytes.remove(&resource.kind);
@@ -78,9 +88,9 @@ impl Configs {
 
     /// Sets one value, or removes it. A resource without values is not there.
     pub(crate) fn set(&mut self, resource: &ConfigResource, name: &str, value: Option<&str>) {
-        let before = self.get(resource).map_or(0, |values| bytes_of(&resource.name, values));
+        let before = self.bytes_at(resource, name);
         self.put(resource, name, value);
-        self.weigh(resource, before);
+        self.weigh(resource, before, self.bytes_at(resource, name));
     }
 
     fn put(&mut self, resource: &ConfigResource, name: &str, value: Option<&str>) {
@@ -108,7 +118,7 @@ impl Configs {
         if let Some(values) = self.get(resource) {
             let before = bytes_of(&resource.name, values);
             Arc::make_mut(&mut self.shards[name_shard(&resource.name)]).remove(resource);
-            self.weigh(resource, before);
+            self.weigh(resource, before, 0);
         }
     }
 }
@@ -118,6 +128,19 @@ mod tests {
     use ottla_proto::metadata::ResourceType;
 
     use super::*;
+
+    /// This would take many minutes if each change looked at all settings of its resource.
+    #[test]
+    fn a_resource_can_have_very_many_settings() {
+        let (mut configs, resource) = (Configs::default(), ConfigResource::new(ResourceType::Tier, "all"));
+        for number in 0..200_000 {
+            configs.set(&resource, &number.to_string(), Some(""));
+        }
+        assert_eq!(
+            configs.get(&resource).map(|values| bytes_of("all", values)),
+            Some(configs.bytes(resource.kind))
+        );
+    }
 
     #[test]
     fn the_estimate_is_what_is_there_however_it_came_about() {

@@ -11,7 +11,7 @@ use ottla_proto::metadata::{ClientQuotaRecord, ConfigRecord, ResourceType};
 use ottla_proto::tier::{Catalog, CatalogTopic, Recovered};
 use uuid::Uuid;
 
-use super::{ENABLE, current_generation, folders_to_delete, key, recovered, taken};
+use super::{DELETIONS, ENABLE, current_generation, key, recovered, taken};
 use crate::config::{self, ConfigKind};
 use crate::image::{MetadataImage, TopicId, TopicImage};
 use crate::internal_topics::{SCHEMAS, is_internal};
@@ -141,7 +141,9 @@ pub fn restoration(image: &MetadataImage, topic: &CatalogTopic) -> Restoration {
 
 pub(crate) fn is_being_deleted(image: &MetadataImage, id: TopicId) -> bool {
     let key = key(id);
-    folders_to_delete(image).any(|folder| folder.starts_with(&key))
+    let next =
+        image.config(ResourceType::Tier, DELETIONS).and_then(|folders| folders.range(key.clone()..).next());
+    next.is_some_and(|(folder, _)| folder.starts_with(&key))
 }
 
 fn restored<'a>(
