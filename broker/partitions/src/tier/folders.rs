@@ -1,6 +1,8 @@
 //! Deletes the objects of topics that were deleted, or whose tiered storage was turned off. The metadata lists their folders until a
 //! broker reports that they are gone (`ottla_metadata::tier`). The same broker notes in the metadata that the cluster has claimed the store.
 
+use std::time::Duration;
+
 use ottla_link::ControllerClient;
 use ottla_metadata::tier::{folders_to_delete, has_claimed_store};
 use ottla_proto::controller::{ReportDeletedFolders, RestoreTopics};
@@ -11,6 +13,8 @@ use crate::manager::ReplicaManager;
 
 /// Folders in one round.
 const FOLDERS_MAX: usize = 1_000;
+/// Between rounds while more folders wait. The report needs a moment to reach this broker's image.
+const PAUSE_WHILE_BEHIND: Duration = Duration::from_millis(200);
 
 pub(super) async fn run(manager: &ReplicaManager, store: &TierStore, controller: &ControllerClient) {
     let mut rounds = rounds(manager);
@@ -38,11 +42,17 @@ pub(super) async fn run(manager: &ReplicaManager, store: &TierStore, controller:
             }
             folders.push(folder.to_owned());
         }
-        if !folders.is_empty()
-            && let Err(error) =
-                controller.submit(ReportDeletedFolders { folders }, ControllerClient::PATIENCE).await
-        {
-            tracing::debug!(%error, "cannot report deleted folders; deleting them again in the next round");
+        if folders.is_empty() {
+            continue;
+        }
+        let is_full = folders.len() == FOLDERS_MAX;
+        match controller.submit(ReportDeletedFolders { folders }, ControllerClient::PATIENCE).await {
+            // Otherwise, clients could add folders to the metadata faster than they go.
+            Ok(_) if is_full => rounds.reset_after(PAUSE_WHILE_BEHIND),
+            Ok(_) => {}
+            Err(error) => {
+                tracing::debug!(%error, "cannot report deleted folders; deleting them again in the next round");
+            }
         }
     }
 }
