@@ -52,6 +52,8 @@ pub trait Coordinator: Machine + Sized {
     type Effects: Effects<Self::Reply>;
     /// What the machine needs besides its log.
     type Beside: Beside<Self>;
+    /// What has changed in the metadata since the machine last heard of it. See [`Shard::post`].
+    type News: Default + Send;
 
     /// A machine with the same settings and without state.
     fn emptied(&self) -> Self;
@@ -64,6 +66,9 @@ pub trait Coordinator: Machine + Sized {
 
     /// What was written to the log while it was read is applied too.
     fn begin(&mut self, _now: Now, _effects: &mut Self::Effects) {}
+
+    /// The metadata has changed.
+    fn hear(&mut self, _news: Self::News, _now: Now, _effects: &mut Self::Effects) {}
 
     /// Another broker leads.
     fn resign(&mut self, effects: &mut Self::Effects);
@@ -180,9 +185,6 @@ struct Watched {
     answer: bool,
 }
 
-/// See [`Shard::post`].
-type Posted<C> = Box<dyn FnOnce(&mut C, Now, &mut <C as Coordinator>::Effects) + Send>;
-
 /// See the module.
 pub struct Shard<C: Coordinator> {
     partition: Arc<Partition>,
@@ -191,7 +193,7 @@ pub struct Shard<C: Coordinator> {
     commit_timeout: Duration,
     regularly: Vec<Regularly<C>>,
     state: Lock<State<C>>,
-    posted: Mutex<Vec<Posted<C>>>,
+    news: Mutex<Option<C::News>>,
     /// Something for the task: a first append in flight, an earlier timer, the end.
     changed: Notify,
 }
@@ -222,7 +224,7 @@ impl<C: Coordinator> Shard<C> {
                 beside,
             }),
             partition,
-            posted: Mutex::default(),
+            news: Mutex::default(),
             changed: Notify::new(),
         })
     }
@@ -237,19 +239,20 @@ impl<C: Coordinator> Shard<C> {
     }
 
     /// Tells the machine about new metadata without waiting for its lock: one busy shard must not keep the whole node from applying
-    /// metadata. The machine hears of it before any later request or question, also while its log is being read.
-    pub fn post(&self, news: impl FnOnce(&mut C, Now, &mut C::Effects) + Send + 'static) {
-        self.posted.lock().push(Box::new(news));
+    /// metadata. The machine hears of it before any later request or question, also while its log is being read. Changes that come
+    /// while it is busy add up to one piece of news, so a request never waits for more than one.
+    pub fn post(&self, add: impl FnOnce(&mut C::News)) {
+        add(self.news.lock().get_or_insert_default());
         self.changed.notify_one();
     }
 
     /// The state, after the machine has heard all that was posted.
     fn current(self: &Arc<Self>) -> MutexGuard<'_, State<C>> {
         let mut state = self.state.lock();
-        let posted = std::mem::take(&mut *self.posted.lock());
-        for news in posted {
+        let news = self.news.lock().take();
+        if let Some(news) = news {
             let mut effects = C::Effects::default();
-            news(state.term.machine(), self.now(), &mut effects);
+            state.term.machine().hear(news, self.now(), &mut effects);
             self.execute(&mut state, effects);
         }
         state

@@ -40,6 +40,15 @@ impl Beside<GroupCoordinator> for Memories {
     }
 }
 
+/// What has changed in the cluster since the groups of a partition last heard of it.
+#[derive(Default)]
+pub struct News {
+    /// The machine takes the newest snapshot, so that old ones do not pile up while it is busy.
+    view: Option<Arc<Mutex<ClusterView>>>,
+    look_for_gone: bool,
+    deleted_topics: Vec<Arc<[Text]>>,
+}
+
 impl shard::Effects<Reply> for Effects {
     fn replies(&mut self) -> &mut Vec<(RequestToken, Reply)> {
         &mut self.replies
@@ -54,6 +63,7 @@ impl Coordinator for GroupCoordinator {
     type Reply = Reply;
     type Effects = Effects;
     type Beside = Memories;
+    type News = News;
 
     fn emptied(&self) -> Self {
         Self::new(self.config().clone())
@@ -70,6 +80,21 @@ impl Coordinator for GroupCoordinator {
 
     fn begin(&mut self, now: Now, effects: &mut Effects) {
         self.forget_gone(now, effects);
+    }
+
+    fn hear(&mut self, news: News, now: Now, effects: &mut Effects) {
+        if let Some(view) = news.view {
+            let ClusterView { topics, overrides } = view.lock().clone();
+            self.set_topics(topics);
+            self.set_overrides(overrides);
+        }
+        // Each of these looks at all offsets.
+        if news.look_for_gone {
+            aside(|| self.forget_gone(now, effects));
+        }
+        if !news.deleted_topics.is_empty() {
+            aside(|| self.topics_deleted(now, &news.deleted_topics.concat(), effects));
+        }
     }
 
     fn resign(&mut self, effects: &mut Effects) {
@@ -182,21 +207,14 @@ impl Shard<GroupCoordinator> {
 
     /// The cluster has changed. Where the changes were not told one by one, offsets of whatever is gone are looked for.
     pub(super) fn set_view(&self, view: &Arc<Mutex<ClusterView>>, look_for_gone: bool) {
-        // The machine takes the newest snapshot, so that old ones do not pile up while it is busy.
-        let view = Arc::clone(view);
-        self.post(move |machine, now, effects| {
-            let ClusterView { topics, overrides } = view.lock().clone();
-            machine.set_topics(topics);
-            machine.set_overrides(overrides);
-            if look_for_gone {
-                aside(|| machine.forget_gone(now, effects));
-            }
+        self.post(|news| {
+            news.view = Some(Arc::clone(view));
+            news.look_for_gone |= look_for_gone;
         });
     }
 
-    /// The machine forgets the offsets of these topics. For that, it looks at all of its offsets.
+    /// The machine forgets the offsets of these topics.
     pub(super) fn topics_deleted(&self, names: &Arc<[Text]>) {
-        let names = Arc::clone(names);
-        self.post(move |machine, now, effects| aside(|| machine.topics_deleted(now, &names, effects)));
+        self.post(|news| news.deleted_topics.push(Arc::clone(names)));
     }
 }

@@ -191,7 +191,9 @@ async fn new_metadata_does_not_wait_for_a_busy_shard_and_counts_before_its_next_
     let while_locked = node.shard.query(|_| {
         std::thread::spawn(move || {
             shard.set_view(&Arc::default(), false);
-            shard.topics_deleted(&Arc::from([Text::from(TOPIC)]));
+            for name in ["earlier", TOPIC, "later"] {
+                shard.topics_deleted(&Arc::from([Text::from(name)]));
+            }
             sender.send(())
         });
         Ok(told.recv_timeout(PATIENCE))

@@ -167,6 +167,7 @@ impl Coordinator for StateCoordinator {
     type Reply = Reply;
     type Effects = Effects;
     type Beside = OwnLog;
+    type News = ();
 
     fn emptied(&self) -> Self {
         Self::new(

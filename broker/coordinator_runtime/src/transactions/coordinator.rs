@@ -75,6 +75,7 @@ impl Coordinator for TransactionCoordinator {
     type Reply = Reply;
     type Effects = Effects;
     type Beside = MarkersAndMemory;
+    type News = ();
 
     fn emptied(&self) -> Self {
         Self::new(self.config().clone())
