@@ -6,7 +6,8 @@
 //! then answers the waiting one.
 //!
 //! The task only writes to the page cache. A partition that needs more leaves the session until `disk_work.rs` has done it. So do the
-//! remaining partitions of a response that takes long: thousands of logs may have to open their files, on a disk that is busy.
+//! remaining partitions of a response that takes long: thousands of logs may have to open their files, on a disk that is busy. A
+//! partition whose next records are only in tiered storage leaves it too, and first waits in `behind_store.rs`.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -14,7 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_ids::{BrokerId, LeaderEpoch, Offset};
-use ottla_link::control_runtime::{aside, aside_if_many};
+use ottla_link::control_runtime::aside_if_many;
 use ottla_link::log_limit::LogLimit;
 use ottla_replica::follower::EpochEnd;
 use ottla_wire::encode::Records;
@@ -24,6 +25,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::behind_store::{Answered, BehindStore};
 use super::disk_work::{DiskWork, Done};
 use super::peer::{Peer, PeerError};
 use super::session::{FollowerSession, SessionRequest};
@@ -31,7 +33,6 @@ use crate::manager::ReplicaManager;
 use crate::partition::Partition;
 use crate::partition::follower::{FetchPosition, FollowError};
 use crate::shared::{PartitionId, WorkQueue};
-use crate::tier;
 
 /// Version of Fetch that followers use: with topic ids, broker epochs, diverging epochs and log directories.
 pub(super) const FETCH_VERSION: i16 = 17;
@@ -103,7 +104,7 @@ impl Running {
             session: FollowerSession::default(),
             paused: HashSet::new(),
             disk_work: DiskWork::default(),
-            behind_store: Vec::new(),
+            behind_store: BehindStore::default(),
             failures: 0,
         };
         let token = stop.clone();
@@ -141,8 +142,7 @@ struct Fetcher {
     /// Contains all partitions that have a `paused_until`.
     paused: HashSet<PartitionId>,
     disk_work: DiskWork,
-    /// Their next records are only in tiered storage, so they have to start again.
-    behind_store: Vec<PartitionId>,
+    behind_store: BehindStore,
     /// Failures of the connection in a row.
     failures: u32,
 }
@@ -152,6 +152,8 @@ impl Fetcher {
         loop {
             if self.followed.is_empty() {
                 self.failures = 0;
+                // Closes its connection.
+                self.behind_store = BehindStore::default();
                 let changes = self.inbox.take().await;
                 self.change(changes);
                 continue;
@@ -205,6 +207,7 @@ impl Fetcher {
                 self.disk_work_done(done);
                 continue;
             }
+            self.ask_where_to_start();
             let next_pause_end = self.end_pauses();
             if self.may_send(&peer) {
                 let request = self.request();
@@ -212,7 +215,7 @@ impl Fetcher {
                 continue;
             }
             if peer.unanswered_count() == 0 {
-                // All partitions are paused, or wait for the disk.
+                // All partitions are paused, or wait for the disk or for where to start.
                 self.wait_for_changes(next_pause_end).await;
                 continue;
             }
@@ -232,6 +235,7 @@ impl Fetcher {
                 }
                 changes = self.inbox.take(), if has_room => self.change(changes),
                 done = self.disk_work.next(), if has_room => self.disk_work_done(done),
+                answers = self.behind_store.next() => self.start_behind_store(answers),
                 () = sleep_until(next_pause_end), if has_room => {}
             }
         }
@@ -266,12 +270,14 @@ impl Fetcher {
         tokio::select! {
             changes = self.inbox.take() => self.change(changes),
             done = self.disk_work.next() => self.disk_work_done(done),
+            answers = self.behind_store.next() => self.start_behind_store(answers),
             () = sleep_until(until) => {}
         }
     }
 
     fn change(&mut self, changes: HashMap<PartitionId, Option<LeaderEpoch>>) {
         for (id, leader_epoch) in changes {
+            self.behind_store.forget(id);
             let found = leader_epoch.and_then(|epoch| Some((epoch, self.manager.by_id(id)?)));
             let Some((leader_epoch, partition)) = found else {
                 self.followed.remove(&id);
@@ -335,6 +341,7 @@ impl Fetcher {
     }
 
     fn disk_work_done(&mut self, (id, result): Done) {
+        self.behind_store.left_disk(id);
         let Some(followed) = self.followed.get_mut(&id) else { return };
         match (std::mem::take(&mut followed.owns_disk_work), result) {
             (true, Err(error)) => self.went_on(id, Err(error)),
@@ -461,9 +468,6 @@ impl Fetcher {
                 }
             }
         });
-        if !self.behind_store.is_empty() {
-            self.start_behind_store().await;
-        }
         if self.disk_work.len() > waiting_before {
             let deadline = Instant::now() + DISK_PATIENCE;
             while !self.disk_work.is_empty()
@@ -476,32 +480,41 @@ impl Fetcher {
         Ok(())
     }
 
-    /// Asks the leader where to start, and for its tier index. Partitions that get no answer fetch again after a pause.
-    async fn start_behind_store(&mut self) {
-        let mut asking = Vec::new();
-        for id in std::mem::take(&mut self.behind_store) {
-            let Some(Followed { partition, leader_epoch, .. }) = self.followed.get(&id) else { continue };
-            match partition
-                .as_tier_follower()
-                .question(true)
-                .filter(|(_, question)| LeaderEpoch(question.leader_epoch) == *leader_epoch)
-            {
-                Some((_, question)) => asking.push((Arc::clone(partition), question)),
-                None => self.pause(id),
+    /// Asks the leader where the next few partitions start, and for their tier indexes.
+    fn ask_where_to_start(&mut self) {
+        loop {
+            let ids = self.behind_store.take_turns();
+            if ids.is_empty() {
+                return;
+            }
+            let mut asking = Vec::new();
+            for id in ids {
+                let Some(Followed { partition, leader_epoch, .. }) = self.followed.get(&id) else { continue };
+                match partition
+                    .as_tier_follower()
+                    .question(true)
+                    .filter(|(_, question)| LeaderEpoch(question.leader_epoch) == *leader_epoch)
+                {
+                    Some((_, question)) => asking.push((Arc::clone(partition), question)),
+                    None => self.pause(id),
+                }
+            }
+            if !asking.is_empty() {
+                return self.behind_store.ask(Arc::clone(&self.manager), self.leader, asking);
             }
         }
-        let answers = tier::follower::ask(&self.manager, self.leader, &asking).await;
-        let mut answers = answers.map(Vec::into_iter).map_err(|error| error.to_string());
-        for (partition, question) in asking {
-            let position = match &mut answers {
-                Ok(answers) => aside(|| {
-                    partition
-                        .as_tier_follower()
-                        .start_behind_store(&question, answers.next().unwrap_or_default())
+    }
+
+    /// Partitions that got no answer fetch again after a pause.
+    fn start_behind_store(&mut self, answers: Vec<Answered>) {
+        for (id, answer) in answers {
+            match answer {
+                // `BehindStore` limits these answers. If their bytes counted here, they could make the whole fetcher wait.
+                Ok((question, answer)) => self.on_disk(id, 0, move |partition| {
+                    partition.as_tier_follower().start_behind_store(&question, answer).map(drop)
                 }),
-                Err(why) => Err(FollowError::Refused(why.clone())),
-            };
-            self.went_on(partition.id(), position);
+                Err(why) => self.went_on(id, Err(FollowError::Refused(why))),
+            }
         }
     }
 
@@ -533,7 +546,10 @@ impl Fetcher {
                     partition.as_follower(epoch).start_over(Offset(leader_start)).map(drop)
                 });
             }
-            ErrorCode::OffsetMovedToTieredStorage => self.behind_store.push(id),
+            ErrorCode::OffsetMovedToTieredStorage => {
+                self.session.drop(id);
+                self.behind_store.add(id);
+            }
             error => {
                 tracing::debug!(
                     ?id,

@@ -7,6 +7,7 @@
 //! | [`fetcher`] | one task for each broker: one connection and one fetch session for all partitions that it leads |
 //! | `session` | the follower's side of the fetch session: what to request next, and what to drop |
 //! | `disk_work` | a follower's syncs, new segments and truncations, which the fetcher does not wait for |
+//! | `behind_store` | asks the leader where to start if a follower's next records are only in tiered storage |
 //! | [`directory_updates`] | tells the controller about log directories |
 //! | [`isr_updates`] | sends ISR proposals to the controller in batches |
 //! | `predecessors` | asks earlier leaders whether they know the current one |
@@ -14,6 +15,7 @@
 //! | `answer_memory` | limits the memory of answers that are read for clients that use HTTP |
 
 pub mod answer_memory;
+mod behind_store;
 pub mod directory_updates;
 mod disk_work;
 pub mod fetcher;

@@ -3,24 +3,34 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
 use ottla_link::{Clock, Grant};
+use ottla_metadata::image::LogIndex;
+use ottla_proto::metadata::metadata_record::Record;
+use ottla_proto::metadata::{ConfigRecord, MetadataRecord, ResourceType};
 use ottla_replica::fetch_session::{PartitionKey, PartitionRequest, TopicKey};
 use ottla_security::Principal;
 use ottla_test_images::{TOPIC, image};
+use ottla_tier::exchange::{Answer, Answers, Question, Questions, Start};
+use ottla_tier_store::{TierOptions, TierStore};
+use ottla_wire::between_brokers::{Body, BrokerRequest, ReadTierIndexes, response_frame};
 use ottla_wire::decode::Decoder;
 use ottla_wire::encode::{Records, encode_response_frame};
+use ottla_wire::error_code::ErrorCode;
 use ottla_wire::header::RequestHeader;
 use ottla_wire::messages::{FetchRequest, FetchResponse, Message, Request, fetch_response};
 use ottla_wire::records::{BatchBuilder, BatchOptions};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::RwLock;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use crate::tier::follower::STARTS_MAX;
 use crate::{
     AckState, FetchRequest as Fetch, FetchSessions, FetchingReplica, Isolation, Partition, PartitionId,
     ReplicaManager, ReplicaOptions, Waiter,
@@ -29,7 +39,17 @@ use crate::{
 struct Broker {
     manager: Arc<ReplicaManager>,
     sessions: Arc<FetchSessions>,
+    /// Makes the server say that deleted records are in tiered storage.
+    starts: Option<Starts>,
     _dir: tempfile::TempDir,
+}
+
+/// The questions where to start.
+#[derive(Default)]
+struct Starts {
+    asked: AtomicUsize,
+    /// The answers wait while a test holds this.
+    gate: RwLock<()>,
 }
 
 impl Broker {
@@ -57,7 +77,7 @@ impl Broker {
         options.slow_append_ms_min = u64::MAX;
         change(&mut options);
         let manager = ReplicaManager::open(options, Arc::new(properties), grant).unwrap();
-        Self { manager, sessions: Arc::new(FetchSessions::new(100)), _dir: dir }
+        Self { manager, sessions: Arc::new(FetchSessions::new(100)), starts: None, _dir: dir }
     }
 
     fn partition(&self, index: i32) -> Arc<Partition> {
@@ -94,6 +114,11 @@ async fn connection(broker: Arc<Broker>, socket: TcpStream) {
         if reader.read_exact(&mut frame).await.is_err() {
             return;
         }
+        if frame.starts_with(&ReadTierIndexes::KEY.to_be_bytes()) {
+            let answer = tokio::spawn(tell_starts(Arc::clone(&broker), frame.into()));
+            _ = sender.send(answer).await;
+            continue;
+        }
         let mut decoder = Decoder::new(Bytes::from(frame));
         let header = RequestHeader::decode(&mut decoder).unwrap();
         let request = FetchRequest::decode(&mut decoder, header.api_version).unwrap();
@@ -107,6 +132,32 @@ async fn connection(broker: Arc<Broker>, socket: TcpStream) {
             return;
         }
     }
+}
+
+async fn tell_starts(broker: Arc<Broker>, frame: Bytes) -> Bytes {
+    use ottla_tier::exchange::Message;
+    // After the key and the version come the correlation id and the client id.
+    let correlation_id = i32::from_be_bytes(frame[4..8].try_into().unwrap());
+    let body = frame.slice(10 + usize::from(frame[9])..);
+    let request = ReadTierIndexes::read(&mut Decoder::new(body)).unwrap();
+    let Questions { questions } = <Questions as Message>::decode(request.questions).unwrap();
+    let starts = broker.starts.as_ref().unwrap();
+    starts.asked.fetch_add(questions.len(), Ordering::Relaxed);
+    drop(starts.gate.read().await);
+    let answer = |question: &Question| {
+        let partition = broker.partition(question.partition);
+        let offset = partition.view().log_start_offset;
+        let past = partition.lock().log.as_deref_mut().unwrap().past_at(offset).unwrap();
+        let start = Start {
+            log_start_offset: offset.0,
+            local_start_offset: offset.0,
+            producers: past.producers,
+            epochs: past.epochs.into_iter().map(|(epoch, start)| (epoch.0, start.0)).collect(),
+        };
+        Answer { parts: Vec::new(), start: Some(start) }
+    };
+    let answers = Bytes::from(Answers { answers: questions.iter().map(answer).collect() }.encode_to_vec());
+    response_frame(correlation_id, &answers).unwrap().into_bytes()
 }
 
 async fn fetch(broker: &Broker, request: FetchRequest) -> FetchResponse {
@@ -160,11 +211,13 @@ async fn fetch(broker: &Broker, request: FetchRequest) -> FetchResponse {
     for (key, result) in answer.partitions {
         let TopicKey::Id(id) = key.topic else { panic!("a follower names topics by id") };
         let (epoch, end_offset) = result.diverging.unwrap_or((LeaderEpoch::UNKNOWN, Offset::UNKNOWN));
+        let is_moved = broker.starts.is_some() && result.error == ErrorCode::OffsetOutOfRange;
+        let error = if is_moved { ErrorCode::OffsetMovedToTieredStorage } else { result.error };
         response.responses.push(fetch_response::Response {
             topic_id: Uuid::from_u128(id),
             partitions: vec![fetch_response::Partition {
                 partition_index: key.index,
-                error_code: result.error.code(),
+                error_code: error.code(),
                 high_watermark: result.high_watermark.0,
                 last_stable_offset: result.last_stable_offset.0,
                 log_start_offset: result.log_start_offset.0,
@@ -261,6 +314,78 @@ async fn a_follower_that_waits_for_its_disk_goes_on_with_other_partitions() {
     assert_eq!(two.partition(0).view().log_end_offset, Offset(1));
     drop(disk);
     eventually("the new segment", || one.partition(0).high_watermark() == Offset(2)).await;
+    stop.cancel();
+}
+
+/// A new broker can have thousands of partitions whose first records are only in tiered storage.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_that_starts_behind_the_store_goes_on_with_other_partitions() {
+    const PARTITIONS: i32 = 26;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = listener.local_addr().unwrap().port();
+    let one = Arc::new(Broker { starts: Some(Starts::default()), ..Broker::new(1) });
+    tokio::spawn(serve(Arc::clone(&one), listener));
+    let store = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", store.path().display());
+    let properties = [("remote.log.storage.system.enable", "true"), ("ottla.tier.url", url.as_str())];
+    let two = Broker::with_properties(2, &properties, |options| {
+        let properties = BTreeMap::from(properties.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        options.tier = Some(
+            TierStore::open(TierOptions::of(&properties, &options.log_dirs[0]).unwrap().unwrap()).unwrap(),
+        );
+        options.fetcher_append_ms_max = 600_000;
+    });
+    let tiered = [MetadataRecord {
+        record: Some(Record::Config(ConfigRecord {
+            resource_type: ResourceType::Topic.into(),
+            resource_name: TOPIC.to_owned(),
+            name: "remote.storage.enable".to_owned(),
+            value: Some("true".to_owned()),
+        })),
+    }];
+    let in_epoch = |epoch| image(port, PARTITIONS, 1, (epoch, epoch), &[1]);
+    let follow = |epoch| {
+        two.manager.apply_image(&Arc::new(in_epoch(epoch).apply(LogIndex(1_000), &tiered).unwrap().0), None);
+    };
+    let append =
+        |index| one.partition(index).as_leader().append(batch("value"), 1, Clock::wall_ms()).unwrap();
+    let end = |index| two.partition(index).view().log_end_offset;
+    let copies_the_first_partition = async || {
+        let last_offset = append(0).last_offset;
+        eventually("the first partition", || end(0) > last_offset).await;
+    };
+    one.manager.apply_image(&in_epoch(0), None);
+    for index in 1..PARTITIONS {
+        append(index);
+        append(index);
+        one.partition(index).as_leader().delete_records(Offset(1), &Waiter::new(1)).unwrap();
+    }
+    follow(0);
+    let (starts, log_dir) = (one.starts.as_ref().unwrap(), two.partition(0).log_dir());
+    let asked = || starts.asked.load(Ordering::Relaxed);
+    let (gate, disk) = (starts.gate.write().await, log_dir.follower_turns.take_all().await);
+    let stop = CancellationToken::new();
+    tokio::spawn(super::fetcher::run(Arc::clone(&two.manager), stop.clone()));
+    eventually("the first questions", || asked() > 0).await;
+    copies_the_first_partition().await;
+
+    // The answers that are on their way are of the old epoch. That must not end the replication in the new one.
+    one.manager.apply_image(&in_epoch(1), None);
+    follow(1);
+    copies_the_first_partition().await;
+    let outdated = asked();
+    drop(gate);
+    eventually("more questions", || asked() > outdated + STARTS_MAX).await;
+    for _ in 0..3 {
+        copies_the_first_partition().await;
+    }
+    assert!(asked() <= outdated + 2 * STARTS_MAX, "the answers do not pile up");
+    assert!((1..PARTITIONS).all(|index| end(index) == Offset(0)), "a start needs a turn with the disk");
+
+    drop(disk);
+    for index in 1..PARTITIONS {
+        eventually("the start", || end(index) == Offset(2)).await;
+    }
     stop.cancel();
 }
 
@@ -532,8 +657,8 @@ async fn a_followers_session_outlives_its_last_partition() {
     let session = answered.session_id;
     assert_ne!(session, 0);
     let emptied = one.sessions.fetch(&one.manager, fetch(session, 1, vec![], vec![key.clone()])).await;
-    assert_eq!((emptied.error, emptied.session_id), (ottla_wire::error_code::ErrorCode::None, session));
+    assert_eq!((emptied.error, emptied.session_id), (ErrorCode::None, session));
     let again = one.sessions.fetch(&one.manager, fetch(session, 2, vec![(key, asked)], vec![])).await;
-    assert_eq!((again.error, again.partitions.len()), (ottla_wire::error_code::ErrorCode::None, 1));
+    assert_eq!((again.error, again.partitions.len()), (ErrorCode::None, 1));
     stop.cancel();
 }

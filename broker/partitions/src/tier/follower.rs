@@ -31,7 +31,7 @@ use crate::shared::PartitionId;
 /// Questions in one request.
 const QUESTIONS_MAX: usize = 1_000;
 /// The same if they ask where to start: each answer has the state of all producers.
-const STARTS_MAX: usize = 10;
+pub(crate) const STARTS_MAX: usize = 10;
 /// Parts in one response, about 10 MB. The follower gets the rest in its next round.
 const PARTS_MAX: usize = 100_000;
 /// How long a follower waits for a response.
@@ -70,18 +70,32 @@ fn questions_by_leader(manager: &ReplicaManager) -> BTreeMap<BrokerId, Vec<Askin
 }
 
 /// Asks a broker, and returns one answer for each question.
-pub(crate) async fn ask(
+async fn ask(
     manager: &ReplicaManager,
     leader: BrokerId,
     asking: &[Asking],
 ) -> Result<Vec<Answer>, PeerError> {
-    let unexpected = |what: String| PeerError::Protocol { peer: leader.to_string(), what };
-    let endpoint = manager.broker_endpoint(leader);
-    let (host, port) =
-        endpoint.ok_or_else(|| unexpected("it has no address for other brokers".to_owned()))?;
+    ask_on(&mut connect(manager, leader).await?, leader, asking).await
+}
+
+/// Opens a connection for questions.
+pub(crate) async fn connect(manager: &ReplicaManager, leader: BrokerId) -> Result<Peer, PeerError> {
+    let (host, port) = manager.broker_endpoint(leader).ok_or_else(|| PeerError::Protocol {
+        peer: leader.to_string(),
+        what: "it has no address for other brokers".to_owned(),
+    })?;
     let options = &manager.shared().options;
     let client_id = format!("broker-{}-tier", options.broker_id);
-    let mut peer = Peer::connect(&host, port, &client_id, PATIENCE, &options.peer_security).await?;
+    Peer::connect(&host, port, &client_id, PATIENCE, &options.peer_security).await
+}
+
+/// As [`ask`], on an open connection.
+pub(crate) async fn ask_on(
+    peer: &mut Peer,
+    leader: BrokerId,
+    asking: &[Asking],
+) -> Result<Vec<Answer>, PeerError> {
+    let unexpected = |what: String| PeerError::Protocol { peer: leader.to_string(), what };
     let wants_start = asking.iter().any(|(_, question)| question.wants_start);
     let mut all = Vec::with_capacity(asking.len());
     for some in asking.chunks(if wants_start { STARTS_MAX } else { QUESTIONS_MAX }) {
