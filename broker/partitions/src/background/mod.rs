@@ -257,8 +257,8 @@ fn timer(period_ms: u64) -> tokio::time::Interval {
     timer
 }
 
-/// Syncs what partitions of one directory with `flush.messages` have appended. A partition has one sync at a time, and the next one
-/// serves all appends that came meanwhile. No partition waits for the end of another one's sync, except for a turn.
+/// Syncs what partitions of one directory with `flush.messages` or `flush.ms` have appended. A partition has one sync at a time,
+/// and the next one serves all appends that came meanwhile. No partition waits for the end of another one's sync, except for a turn.
 pub(super) async fn group_commit(manager: Arc<ReplicaManager>, log_dir: Arc<LogDir>) {
     let (turns, mut syncs) = (Arc::new(DiskTurns::default()), JoinSet::new());
     // The partitions in `syncs`, and whether they have asked again: their sync may have begun before that append.

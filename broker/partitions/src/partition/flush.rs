@@ -66,8 +66,11 @@ impl Flusher<'_> {
             .is_some_and(|log| self.partition.loaded_rules().is_flush_due(log.unflushed_records()))
     }
 
-    /// `flush.ms`: syncs a log that was not synced for so long. Whatever the setting, it leaves a young log to
-    /// `background::first_flush`. It also syncs closed segments, as Kafka does: after a crash, only the rest has to be read.
+    /// `flush.ms`: leaves a log that was not synced for so long to the group commit, where topics take turns. Whatever the setting, it
+    /// leaves a young log to `background::first_flush`.
+    ///
+    /// It also syncs closed segments, as Kafka does: after a crash, only the rest has to be read. They can be large, so they must not take
+    /// the threads of the group commit, for which producers wait.
     pub fn flush_if_due(&self, now_ms: i64) {
         let needs =
             self.partition.lock().log.as_deref().map(|log| (log.has_unsynced_segments(), log.is_young()));
@@ -80,7 +83,10 @@ impl Flusher<'_> {
         let is_due =
             flushed_ms != i64::MIN && now_ms.saturating_sub(flushed_ms) >= self.partition.rules().flush_ms();
         if is_due {
-            self.sync();
+            let state = self.partition.lock();
+            if state.log.as_deref().is_some_and(has_rest) {
+                state.log_dir.sync_queue.put(self.partition.id(), ());
+            }
         }
         if is_due || flushed_ms == i64::MIN {
             self.partition.flushed_ms.store(now_ms, Ordering::Relaxed);

@@ -97,6 +97,23 @@ fn an_append_leaves_the_flush_that_is_due_to_the_group_commit() {
     }
 }
 
+/// One task looks at all partitions of a directory. If it synced them, a topic with thousands would make the others late.
+#[test]
+fn flush_ms_leaves_the_flush_that_is_due_to_the_group_commit() {
+    let directory = tempfile::tempdir().unwrap();
+    let manager = start(directory.path(), &[("log.flush.interval.ms", "100")]);
+    let partition = led(&manager, &[1], 1, 5);
+    let queued_at = |now_ms| {
+        partition.flusher().flush_if_due(now_ms);
+        partition.log_dir().sync_queue.take_now().len()
+    };
+    let appended = partition.as_leader().append(batch(), 1, Clock::wall_ms()).unwrap();
+    assert_eq!([0, 99, 100, 101].map(queued_at), [0, 0, 1, 0]);
+    assert_eq!(partition.flusher().synced_result(&appended), AckState::Pending);
+    assert!(partition.flusher().sync());
+    assert_eq!(queued_at(200), 0, "nothing is left to flush");
+}
+
 #[test]
 fn the_group_commit_goes_on_while_one_sync_takes_long() {
     let directory = tempfile::tempdir().unwrap();
