@@ -9,6 +9,7 @@ use super::batch::Batch;
 use super::host::Host;
 use super::host::disk::LogReader;
 use super::message::{Message, Problem};
+use super::network::Node;
 use super::oracle::Oracle;
 use crate::log::Entry;
 use crate::metadata;
@@ -35,6 +36,8 @@ pub(super) struct Judge {
     seen: BTreeMap<(i32, i32), Seen>,
     /// By connection: when a batch was refused for the moment.
     refused_us: BTreeMap<u64, u64>,
+    /// By producer and partition: the highest number of a record that a broker has acknowledged.
+    acknowledged: BTreeMap<(Node, i32), u64>,
     pub(super) oracle: Oracle,
     pub(super) problem: Option<String>,
 }
@@ -59,11 +62,11 @@ impl Judge {
         now_us: u64,
         image: &MetadataImage,
         host: &Host,
-        sent: impl Iterator<Item = &'a Message>,
+        sent: impl Iterator<Item = &'a (Node, Message)>,
     ) {
         let is_fenced = metadata::is_fenced(image, host.id);
-        for message in sent {
-            let checked = self.check_answer(now_us, host.id, is_fenced, message);
+        for answer in sent {
+            let checked = self.check_answer(now_us, host.id, is_fenced, answer);
             self.note(checked);
         }
         for index in (0..).take(self.committed.len()) {
@@ -79,20 +82,27 @@ impl Judge {
         now_us: u64,
         id: i32,
         is_fenced: bool,
-        message: &Message,
+        (to, message): &(Node, Message),
     ) -> Result<(), String> {
         let Message::Produced { id: (connection, _), partition, number, result } = message else {
             return Ok(());
         };
         let follows_refusal =
             || self.refused_us.get(connection).is_some_and(|at_us| now_us < at_us + REFUSAL_US);
+        // A copy that is late on an abandoned connection can be older than the five batches that a log remembers, as in Kafka.
+        let is_late_copy = || self.acknowledged.get(&(*to, *partition)).is_some_and(|last| number < last);
         match result {
             Ok(offset) if is_fenced => Err(format!(
                 "I44: broker {id} is fenced and acknowledges offset {offset} of partition {partition}"
             )),
-            Err(Problem::OutOfOrder) if follows_refusal() => Err(format!(
+            Err(Problem::OutOfOrder) if follows_refusal() && !is_late_copy() => Err(format!(
                 "broker {id} calls record {number} of partition {partition} out of order, after it has refused the one before"
             )),
+            Ok(_) => {
+                let last = self.acknowledged.entry((*to, *partition)).or_default();
+                *last = (*last).max(*number);
+                Ok(())
+            }
             Err(Problem::NotLeader | Problem::NotEnoughReplicas) => {
                 self.refused_us.entry(*connection).or_insert(now_us);
                 Ok(())

@@ -205,7 +205,7 @@ impl Cluster {
     }
 
     fn execute_broker(&mut self, id: i32, out: Outbox) {
-        let (host, sent) = (&self.brokers[at(id)], out.sends.iter().map(|(_, message)| message));
+        let (host, sent) = (&self.brokers[at(id)], out.sends.iter());
         self.judge.note(system::take_problem().map_or(Ok(()), Err));
         self.judge.check(self.agenda.now_us(), self.quorum.latest(), host, sent);
         let incarnation = host.incarnation;
