@@ -43,7 +43,7 @@ const ZSTD_FAST_LEVEL_MAX: i32 = 3;
 const BATCH_WORK_BYTES: u64 = 4 << 10;
 const ENCODER_WORK_BYTES: u64 = 64 << 10;
 const ITEMS_SMALL: u64 = 50_000;
-/// No topic takes a larger batch. Followers fetch all topics on one connection, and refuse a response of twice this size.
+/// No topic takes a larger batch, also after decompression. Followers fetch all topics on one connection, and refuse a response of twice this size.
 pub(crate) const BATCH_BYTES_MAX: usize = 128 << 20;
 /// The topic's codec may make a batch this large, or [`GROWTH_MAX`] times as large as it was sent.
 const GROWN_BYTES_MAX: usize = 16 << 20;
@@ -90,6 +90,8 @@ fn produce_rules(topic: &TopicConfig, expansion_max: i32) -> ProduceRules {
         expansion_max: expansion_max.unsigned_abs(),
         record_bytes_max: u64::from(topic.max_decompressed_message_bytes.unsigned_abs()),
         max_message_bytes: positive(topic.max_message_bytes).min(BATCH_BYTES_MAX),
+        // Checks and searches take turns between batches, so one batch must not take long. Zstandard can need 3.5 s for each GB.
+        decompressed_bytes_max: BATCH_BYTES_MAX as u64,
         keys_required: topic.cleanup_policy.compact,
         timestamp_type: if topic.log_append_time {
             TimestampType::LogAppendTime
@@ -470,6 +472,22 @@ mod tests {
             Err(Unchecked::Large(_)) => None,
             Err(refused) => panic!("{refused:?}"),
         }
+    }
+
+    #[test]
+    fn no_setting_lets_a_batch_decompress_to_more_than_the_largest_batch() {
+        let properties = [(EXPANSION_MAX, "2147483647"), ("message.max.bytes", "2147483647")];
+        let properties = properties.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let rules = Rules::of(&MetadataImage::default(), &properties, BrokerId(1), "t");
+        let check = |value_bytes: usize| {
+            let mut builder =
+                BatchBuilder::new(BatchOptions { codec: Codec::Zstd, ..BatchOptions::default() });
+            builder.add(0, None, Some(&vec![0; value_bytes]), &[]).unwrap();
+            let checked = ottla_wire::records::validate_produce(&builder.finish().unwrap(), &rules.produce);
+            checked.map(drop).map_err(|refusal| refusal.reason)
+        };
+        assert_eq!(check(BATCH_BYTES_MAX - 100), Ok(()));
+        assert_eq!(check(BATCH_BYTES_MAX), Err(RefusalReason::TooLarge));
     }
 
     #[test]
