@@ -282,7 +282,7 @@ impl Cleaner {
         let (mut due, mut partitions) = (Vec::new(), Vec::new());
         let mut progress = self.progress.lock();
         progress.forget_removed(&self.manager);
-        for partition in self.manager.partitions() {
+        for partition in self.manager.compacted_partitions() {
             let id = partition.id();
             if !partition.rules().compacts()
                 || progress.lane_of(id) != lane

@@ -3,8 +3,8 @@
 //! does not stop the work on the others. `cleaner` compacts logs, `cleaner_time` measures its passes, and `first_flush` flushes new
 //! logs.
 //!
-//! The timers that run every few seconds skip the partitions that sleep (`partition/sleep.rs`). Retention, compaction and the checkpoint
-//! of recovery points run more rarely, and look at all partitions.
+//! The timers that run every few seconds skip the partitions that sleep (`partition/sleep.rs`). If they have no work, they do not go to a
+//! blocking thread either, because an idle node would have to start one. Retention runs more rarely, and looks at all partitions.
 
 mod cleaner;
 mod cleaner_time;
@@ -19,6 +19,7 @@ use std::time::Duration;
 use ottla_link::Clock;
 use ottla_link::control_runtime::on_disk;
 use ottla_log::producer_state::ProducerState;
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -70,12 +71,7 @@ pub fn start(manager: &Arc<ReplicaManager>, tracker: &TaskTracker, stop: &Cancel
         tracker,
         stop,
         options.recovery_point_checkpoint_ms,
-        |manager, log_dir| {
-            // Writes the recovery points as well, if replicas were deleted.
-            if manager.checkpointer_of(log_dir).forget_all_stale() {
-                manager.checkpointer_of(log_dir).write_recovery_points();
-            }
-        },
+        checkpoint_recovery_points,
     );
     every_in_each_directory(manager, tracker, stop, options.retention_check_ms, |manager, log_dir| {
         if !manager.cleans_up() {
@@ -98,8 +94,17 @@ pub fn start(manager: &Arc<ReplicaManager>, tracker: &TaskTracker, stop: &Cancel
         // Appends that are refused for want of room are logged again.
         log_dir.clear_without_space();
     });
-    every_on_disk(manager, tracker, stop, DELETION_CHECK_MS, ReplicaManager::bring_back);
-    every_on_disk(manager, tracker, stop, SURPLUS_CHECK_MS, |manager| {
+    every_on_disk(
+        manager,
+        tracker,
+        stop,
+        DELETION_CHECK_MS,
+        ReplicaManager::has_offline,
+        ReplicaManager::bring_back,
+    );
+    let may_have_surplus =
+        |manager: &ReplicaManager| ProducerState::is_limit_tight() || !manager.shared().awake.is_empty();
+    every_on_disk(manager, tracker, stop, SURPLUS_CHECK_MS, may_have_surplus, |manager| {
         let now_ms = manager.shared().grant.now().ms;
         // The share of a sleeping partition shrinks too.
         let is_tight = ProducerState::is_limit_tight();
@@ -125,13 +130,33 @@ pub fn start(manager: &Arc<ReplicaManager>, tracker: &TaskTracker, stop: &Cancel
     }
 }
 
-/// No offset changes while all partitions sleep.
 pub(crate) fn checkpoint_high_watermarks(manager: &ReplicaManager, log_dir: &Arc<LogDir>) {
+    let checkpointer = manager.checkpointer_of(log_dir);
+    checkpoint_unless_current(manager, &log_dir.high_watermark_changes, || {
+        checkpointer.write_high_watermarks()
+    });
+}
+
+pub(crate) fn checkpoint_recovery_points(manager: &ReplicaManager, log_dir: &Arc<LogDir>) {
+    let checkpointer = manager.checkpointer_of(log_dir);
+    // Writes the recovery points as well, if replicas were deleted.
+    if checkpointer.forget_all_stale() {
+        checkpoint_unless_current(manager, &log_dir.recovery_point_changes, || {
+            checkpointer.write_recovery_points()
+        });
+    }
+}
+
+/// No offset changes while all partitions sleep.
+fn checkpoint_unless_current(
+    manager: &ReplicaManager,
+    written_at: &Mutex<Option<u64>>,
+    write: impl FnOnce() -> bool,
+) {
     let changes = manager.shared().awake.changes();
-    let is_current =
-        *log_dir.checkpointed_changes.lock() == Some(changes) && manager.awake_partitions().is_empty();
-    if !is_current && manager.checkpointer_of(log_dir).write_high_watermarks() {
-        *log_dir.checkpointed_changes.lock() = Some(changes);
+    let is_current = *written_at.lock() == Some(changes) && manager.awake_partitions().is_empty();
+    if !is_current && write() {
+        *written_at.lock() = Some(changes);
     }
 }
 
@@ -177,6 +202,9 @@ async fn flush_by_time(manager: Arc<ReplicaManager>, log_dir: Arc<LogDir>, stop:
             _ = timer.tick() => {}
         }
         rounds += 1;
+        if manager.shared().awake.is_empty() && !rounds.is_multiple_of(FULL_ROUNDS) {
+            continue;
+        }
         let (manager, log_dir) = (Arc::clone(&manager), Arc::clone(&log_dir));
         let round = on_disk(move || {
             let now_ms = Clock::wall_ms();
@@ -223,15 +251,17 @@ fn every_in_each_directory(
 ) {
     for log_dir in manager.directories().all() {
         let log_dir = Arc::clone(log_dir);
-        every_on_disk(manager, tracker, stop, period_ms, move |manager| work(manager, &log_dir));
+        every_on_disk(manager, tracker, stop, period_ms, |_| true, move |manager| work(manager, &log_dir));
     }
 }
 
-fn every_on_disk(
+/// `has_work` runs on a work thread, so it must not wait.
+pub(crate) fn every_on_disk(
     manager: &Arc<ReplicaManager>,
     tracker: &TaskTracker,
     stop: &CancellationToken,
     period_ms: u64,
+    has_work: fn(&ReplicaManager) -> bool,
     work: impl Fn(&ReplicaManager) + Clone + Send + 'static,
 ) {
     let (manager, stop) = (Arc::clone(manager), stop.clone());
@@ -242,6 +272,9 @@ fn every_on_disk(
             tokio::select! {
                 () = stop.cancelled() => return,
                 _ = timer.tick() => {}
+            }
+            if !has_work(&manager) {
+                continue;
             }
             let (manager, work) = (Arc::clone(&manager), work.clone());
             if let Err(error) = on_disk(move || work(&manager)).await {

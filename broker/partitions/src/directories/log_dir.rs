@@ -60,7 +60,9 @@ pub struct LogDir {
     /// Its checkpoint files.
     pub checkpoints: Checkpoints,
     /// How often partitions had woken up or fallen asleep when the timer last wrote the high watermarks.
-    pub(crate) checkpointed_changes: Mutex<Option<u64>>,
+    pub(crate) high_watermark_changes: Mutex<Option<u64>>,
+    /// The same for the recovery points and log starts.
+    pub(crate) recovery_point_changes: Mutex<Option<u64>>,
     #[cfg(test)]
     pub(crate) syncs_of_file_system: AtomicUsize,
 }
@@ -88,7 +90,8 @@ impl LogDir {
             append_pace: AppendPace::default(),
             stale_names: Mutex::default(),
             checkpoints,
-            checkpointed_changes: Mutex::default(),
+            high_watermark_changes: Mutex::default(),
+            recovery_point_changes: Mutex::default(),
             #[cfg(test)]
             syncs_of_file_system: AtomicUsize::new(0),
         })

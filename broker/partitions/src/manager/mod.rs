@@ -237,6 +237,14 @@ impl ReplicaManager {
         self.topics.read().partitions()
     }
 
+    /// Those of compacted topics. The partitions of a topic share their rules, so it asks only one of each.
+    pub(crate) fn compacted_partitions(&self) -> Vec<Arc<Partition>> {
+        let topics = self.topics.read();
+        let compacts =
+            |topic: &&Arc<TopicReplicas>| topic.partitions().next().is_some_and(|one| one.rules().compacts());
+        topics.by_id.values().filter(compacts).flat_map(|topic| topic.partitions().cloned()).collect()
+    }
+
     /// Those in one log directory. It takes no partition's lock.
     pub(crate) fn partitions_in(&self, log_dir: &Arc<LogDir>) -> impl Iterator<Item = Arc<Partition>> {
         self.partitions().into_iter().filter(|partition| partition.is_in(log_dir))

@@ -114,6 +114,11 @@ enum Outcome {
 }
 
 impl ReplicaManager {
+    /// Whether [`Self::bring_back`] may have work.
+    pub(crate) fn has_offline(&self) -> bool {
+        !self.shared.interrupted.is_empty() || !self.offline.0.lock().is_empty()
+    }
+
     /// Tries replicas again that are offline. Called regularly; blocks on the disk.
     pub fn bring_back(&self) {
         let now_ms = self.shared.grant.clock().monotonic_ms();

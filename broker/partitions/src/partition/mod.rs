@@ -230,6 +230,8 @@ impl Partition {
             log.update_high_watermark(high_watermark);
         }
         let machine = PartitionMachine::new(shared.options.broker_id, options, high_watermark);
+        // A log that the start has found rests already, so it can fall asleep at the first look.
+        let end_seen = checkpointed.and(log.as_deref()).map_or(Offset::UNKNOWN, Log::end_offset);
         let state = State {
             machine,
             unusable: checkpointed.filter(|_| log.is_none()),
@@ -246,7 +248,7 @@ impl Partition {
             verifier: TransactionVerifier::new(),
             refused: RefusedBatches::default(),
             early_roll_ms: shared.grant.clock().monotonic_ms(),
-            end_seen: Offset::UNKNOWN,
+            end_seen,
             has_unused_tier_files: false,
             sleep: Sleep::awake(&shared.awake, id),
         };

@@ -31,6 +31,10 @@ impl AwakePartitions {
         self.0.lock().partitions.keys().copied().collect()
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.lock().partitions.is_empty()
+    }
+
     /// How often a partition has woken up or fallen asleep.
     pub(crate) fn changes(&self) -> u64 {
         self.0.lock().changes

@@ -94,6 +94,10 @@ impl<T> WorkQueue<T> {
         }
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.items.lock().is_empty()
+    }
+
     /// Takes what there is.
     pub fn take_now(&self) -> HashMap<PartitionId, T> {
         std::mem::take(&mut *self.items.lock())

@@ -1,6 +1,8 @@
 //! The timers skip idle partitions, and find each one again as soon as it has work for them.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
@@ -11,6 +13,8 @@ use ottla_proto::metadata::{ConfigRecord, MetadataRecord, PartitionRecord, Resou
 use ottla_replica::Input;
 use ottla_test_images::{TOPIC, image, partition_record};
 use ottla_wire::records::{BatchBuilder, BatchOptions};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 use super::*;
 
@@ -92,7 +96,7 @@ fn a_follower_that_misses_a_record_of_a_sleeping_partition_leaves_the_isr_at_the
     node.append();
     node.rest();
     assert_eq!(node.awake(), [0], "the follower is behind");
-    std::thread::sleep(std::time::Duration::from_millis(3));
+    std::thread::sleep(Duration::from_millis(3));
     node.manager.tick();
     let proposals: Vec<_> = node.manager.shared().isr_queue.take_now().into_values().collect();
     assert_eq!((proposals.len(), proposals[0].id, proposals[0].isr.len()), (1, node.first.id(), 1));
@@ -162,14 +166,16 @@ fn whatever_gives_a_timer_work_wakes_the_partition() {
 fn the_timers_do_not_take_the_lock_of_a_sleeping_partition() {
     let node = Node::new();
     background::checkpoint_high_watermarks(&node.manager, &node.manager.directories().all()[0]);
+    background::checkpoint_recovery_points(&node.manager, &node.manager.directories().all()[0]);
     let (state, (done, is_done)) = (node.first.lock(), std::sync::mpsc::channel());
     let manager = Arc::clone(&node.manager);
     std::thread::spawn(move || {
         manager.tick();
         background::checkpoint_high_watermarks(&manager, &manager.directories().all()[0]);
+        background::checkpoint_recovery_points(&manager, &manager.directories().all()[0]);
         done.send(()).unwrap();
     });
-    is_done.recv_timeout(std::time::Duration::from_secs(60)).unwrap();
+    is_done.recv_timeout(Duration::from_secs(60)).unwrap();
     drop(state);
 }
 
@@ -185,4 +191,70 @@ fn a_high_watermark_is_checkpointed_even_if_its_partition_sleeps_again() {
         node.rest();
         assert!(node.awake().is_empty());
     }
+}
+
+#[test]
+fn a_recovery_point_is_checkpointed_even_if_its_partition_sleeps_again() {
+    let node = Node::new();
+    let path = node.directory.path().join(ottla_log::directory::RECOVERY_POINTS);
+    for recovery_point in 0..2 {
+        background::checkpoint_recovery_points(&node.manager, &node.manager.directories().all()[0]);
+        assert!(std::fs::read_to_string(&path).unwrap().contains(&format!("{TOPIC} 0 {recovery_point}\n")));
+        node.first.flusher().sync();
+        node.rest();
+        assert!(node.awake().is_empty());
+    }
+}
+
+#[test]
+fn the_cleaner_only_looks_at_compacted_topics() {
+    let node = Node::new();
+    assert!(node.manager.compacted_partitions().is_empty());
+    node.hears(Record::Config(ConfigRecord {
+        resource_type: ResourceType::Topic.into(),
+        resource_name: TOPIC.to_owned(),
+        name: "cleanup.policy".to_owned(),
+        value: Some("compact".to_owned()),
+    }));
+    assert_eq!(node.manager.compacted_partitions().len(), 3);
+}
+
+#[tokio::test]
+async fn a_timer_without_work_starts_no_job() {
+    static ROUNDS: AtomicUsize = AtomicUsize::new(0);
+    let node = Node::new();
+    assert!(!node.manager.has_offline() && node.manager.shared().awake.is_empty());
+    let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
+    let (worked, mut rounds) = tokio::sync::mpsc::unbounded_channel();
+    let has_work = |_: &ReplicaManager| ROUNDS.fetch_add(1, Ordering::Relaxed) == 4;
+    background::every_on_disk(&node.manager, &tasks, &stop, 1, has_work, move |_| {
+        worked.send(ROUNDS.load(Ordering::Relaxed)).unwrap();
+    });
+    assert_eq!(rounds.recv().await, Some(5));
+    stop.cancel();
+    assert_eq!(rounds.recv().await, None);
+}
+
+#[test]
+fn an_interrupted_log_is_work_for_the_timer_that_brings_replicas_back() {
+    let node = Node::new();
+    node.manager.shared().interrupted.put(node.first.id(), Offset(1));
+    assert!(node.manager.has_offline());
+    // The next attempt has to follow too.
+    std::fs::rename(node.directory.path().join(format!("{TOPIC}-0")), node.directory.path().join("aside"))
+        .unwrap();
+    node.manager.bring_back();
+    assert!(node.manager.shared().interrupted.is_empty() && node.manager.has_offline());
+}
+
+#[test]
+fn after_a_start_idle_partitions_fall_asleep_at_the_first_look() {
+    let Node { manager, first, directory } = Node::new();
+    manager.close();
+    drop((manager, first));
+    let options = ReplicaOptions::new(BrokerId(1), vec![directory.path().to_owned()]);
+    let manager = ReplicaManager::open(options, Arc::default(), Arc::new(Grant::new())).unwrap();
+    manager.apply_image(&image(1, 3, 2, (6, 2), &[1, 2]), None);
+    manager.partitions().iter().for_each(|partition| partition.maintenance().rest_if_idle());
+    assert!(manager.awake_partitions().is_empty());
 }
