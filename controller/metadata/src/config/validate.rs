@@ -237,8 +237,11 @@ fn check(found: &ConfigDefinition, value: &str) -> Result<String, String> {
             let mut seen = BTreeSet::new();
             let all = value.split(',').map(str::trim).filter(|_| !value.is_empty());
             // An item that stands twice counts once where the items are a set (KIP-1161).
-            let is_set = matches!(found.rule, Rule::OneOf(_));
-            let items: Vec<&str> = all.filter(|item| !is_set || seen.insert(*item)).collect();
+            let items: Vec<&str> = match &found.rule {
+                // If there are more items than names, one of them is wrong, and we need not sort a million others.
+                Rule::OneOf(names) => all.filter(|item| seen.insert(*item)).take(names.len() + 1).collect(),
+                _ => all.collect(),
+            };
             if items.contains(&"") {
                 return Err("List must not have empty items".to_owned());
             }

@@ -88,6 +88,18 @@ pub(super) struct Used {
 }
 
 impl Used {
+    /// To be called before a value of so many bytes is checked.
+    pub(super) fn check(&mut self, bytes: usize) -> Result<(), Refusal> {
+        self.checked_bytes += bytes;
+        if self.checked_bytes > CHECKED_BYTES_MAX {
+            return Err(Refusal::new(
+                ErrorCode::PolicyViolation,
+                "the request changes too much at once: split it",
+            ));
+        }
+        Ok(())
+    }
+
     /// Refuses settings that need too much. What needs no more than before is always allowed. A topic comes with its number of partitions.
     pub(super) fn take(
         &mut self,
@@ -343,13 +355,7 @@ impl Target<'_> {
         })?;
         let is_relative = matches!(operation, Append | Subtract);
         let old_bytes = values.get(&change.name).filter(|_| is_relative).map_or(0, String::len);
-        used.checked_bytes += old_bytes + given.len();
-        if used.checked_bytes > CHECKED_BYTES_MAX {
-            return Err(Refusal::new(
-                ErrorCode::PolicyViolation,
-                "the request changes too much at once: split it",
-            ));
-        }
+        used.check(old_bytes + given.len())?;
         let joined;
         let value = match operation {
             Append | Subtract if definition.config_type != ConfigType::List => {

@@ -1,6 +1,6 @@
 //! CreateTopics: checks names, counts, assignments and configs, and places the replicas. Each topic succeeds or fails on its own.
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use bytes::Bytes;
@@ -27,6 +27,8 @@ pub const PARTITIONS_MAX: usize = 10_000;
 const METADATA_TOPIC: &str = "__cluster_metadata";
 /// Names with up to so many of `.` and `_` are looked up in each way in which they can be written: 64 look-ups.
 const SEPARATORS_TRIED_MAX: usize = 6;
+/// Such look-ups in one request. Other users' commands wait meanwhile, and a dry run counts for no quota.
+const LOOKUPS_MAX: usize = 10_000;
 
 pub(super) fn decide(
     situation: Situation<'_>,
@@ -131,6 +133,8 @@ struct Creation<'a> {
     names: BTreeMap<String, String>,
     /// Names of all topics, likewise: made when a name comes up that cannot be looked up in any other way.
     all_names: OnceCell<HashMap<String, String>>,
+    /// See [`LOOKUPS_MAX`].
+    lookups: Cell<usize>,
     partitions: usize,
     used: Used,
     new_replicas: NewReplicas,
@@ -144,6 +148,7 @@ impl<'a> Creation<'a> {
             records: Vec::new(),
             names: BTreeMap::new(),
             all_names: OnceCell::new(),
+            lookups: Cell::new(0),
             partitions: 0,
             used: Used::default(),
             new_replicas: NewReplicas::default(),
@@ -160,7 +165,7 @@ impl<'a> Creation<'a> {
     ) -> Result<proto::CreatedTopic, Refusal> {
         let image = self.situation.image;
         self.check_name(&topic.name)?;
-        let configs = check_configs(self.situation, topic, &mut self.used.unknown_names)?;
+        let configs = check_configs(self.situation, topic, &mut self.used)?;
         let replicas = self.replicas(topic)?;
         let resource = (records::ResourceType::Topic, topic.name.as_str(), replicas.len());
         self.used.take(image, resource, &BTreeMap::new(), &configs)?;
@@ -240,12 +245,12 @@ impl<'a> Creation<'a> {
         }
     }
 
-    /// A topic whose name is shown as this one in metrics. A few separators are tried in all ways; for names with very many of them
-    /// the names of all topics are gone over, once for the whole request.
+    /// A topic whose name is shown as this one in metrics. A few separators are tried in all ways; for names with very many of them,
+    /// or after very many names, the names of all topics are gone over, once for the whole request.
     fn colliding(&self, key: &str) -> Option<String> {
         let image = self.situation.image;
         let places: Vec<usize> = key.match_indices('_').map(|(at, _)| at).collect();
-        if places.len() > SEPARATORS_TRIED_MAX {
+        if places.len() > SEPARATORS_TRIED_MAX || self.lookups.get() > LOOKUPS_MAX {
             let names = || {
                 let names = image.topics().map(|topic| &*topic.name);
                 names.map(|name| (topic_name::collision_key(name), name.to_owned())).collect()
@@ -253,6 +258,7 @@ impl<'a> Creation<'a> {
             return self.all_names.get_or_init(names).get(key).cloned();
         }
         (0..1usize << places.len()).find_map(|dots| {
+            self.lookups.set(self.lookups.get() + 1);
             let mut name = key.to_owned();
             for (_, at) in places.iter().enumerate().filter(|(bit, _)| dots >> bit & 1 == 1) {
                 name.replace_range(at..=at, ".");
@@ -371,7 +377,7 @@ pub(super) fn check_assignments(
 fn check_configs(
     situation: Situation<'_>,
     topic: &proto::NewTopic,
-    unknown_names: &mut usize,
+    used: &mut Used,
 ) -> Result<BTreeMap<String, String>, Refusal> {
     let refuse = |message: String| Refusal::new(ErrorCode::InvalidConfig, message);
     let mut configs = BTreeMap::new();
@@ -381,8 +387,13 @@ fn check_configs(
             .as_deref()
             .ok_or_else(|| refuse(format!("Null value not supported for topic configs: {}", config.name)))?;
         if config::definition(ConfigKind::Topic, &config.name).is_none() {
-            return Err(refuse(config::unknown_name(ConfigKind::Topic, &config.name, unknown_names)));
+            return Err(refuse(config::unknown_name(
+                ConfigKind::Topic,
+                &config.name,
+                &mut used.unknown_names,
+            )));
         }
+        used.check(value.len())?;
         let value = config::validate(ConfigKind::Topic, &config.name, value).map_err(refuse)?;
         configs.insert(config.name.clone(), value);
     }

@@ -118,6 +118,27 @@ fn a_topic_is_created_with_its_partitions_and_configs() {
 }
 
 #[test]
+fn a_collision_is_found_however_many_names_come_before_it() {
+    let image = created(&three(), topic("a.b", 1, 1));
+    for count in [0, 1_000] {
+        let names = (0..count).map(|number| format!("a_b_c_d_e_f_{number}")).chain(["a_b".to_owned()]);
+        let (answers, _) = create(&image, names.map(|name| topic(&name, 1, 1)).collect());
+        assert!(answers[..count].iter().all(|answer| answer.error_code == 0));
+        assert_eq!(code(answers[count].error_code), ErrorCode::InvalidTopicException);
+    }
+}
+
+#[test]
+fn the_settings_that_one_creation_has_checked_are_limited() {
+    let policy =
+        |number: usize, items: &str| with_config(&format!("t{number}"), "cleanup.policy", Some(items));
+    let long = ["delete"; 4_000].join(",");
+    let (answers, _) = create(&three(), (0..400).map(|number| policy(number, &long)).collect());
+    assert_eq!((answers[0].error_code, code(answers[399].error_code)), (0, ErrorCode::PolicyViolation));
+    assert_eq!(refusal(&three(), policy(0, &format!("compact,{long},wrong"))), ErrorCode::InvalidConfig);
+}
+
+#[test]
 fn minus_one_asks_for_the_defaults_of_the_cluster() {
     let command = proto::CreateTopics { validate_only: false, topics: vec![topic("t", -1, -1)] };
     let properties = properties(&[("num.partitions", "4"), ("default.replication.factor", "2")]);
