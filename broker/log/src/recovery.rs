@@ -429,7 +429,7 @@ fn tidy(found: &Files) -> Result<(), LogError> {
         fs::remove(path)?;
     }
     for (base, path) in &found.indexes {
-        if !found.bases.contains(base) {
+        if found.bases.binary_search(base).is_err() {
             fs::remove(path)?;
         }
     }
