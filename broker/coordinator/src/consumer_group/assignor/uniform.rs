@@ -98,24 +98,27 @@ fn homogeneous(assigning: &Assigning<'_>) -> BTreeMap<Text, Partitions> {
     kept.into_iter().map(|(member_id, own)| (member_id.clone(), collect(own))).collect()
 }
 
+/// A member's place in the order of the IDs. An ID can be long, and the general case compares members millions of times.
+type Member = usize;
+
 /// The state of the general case: loads, and who has what of each topic.
-struct Balance<'a> {
-    loads: BTreeMap<&'a Text, usize>,
-    owners: BTreeMap<Uuid, BTreeMap<&'a Text, BTreeSet<i32>>>,
+struct Balance {
+    loads: BTreeMap<Member, usize>,
+    owners: BTreeMap<Uuid, BTreeMap<Member, BTreeSet<i32>>>,
 }
 
 fn heterogeneous(assigning: &Assigning<'_>) -> BTreeMap<Text, Partitions> {
     let (kept, free) = kept(assigning);
     let mut balance = Balance { loads: BTreeMap::new(), owners: BTreeMap::new() };
-    for (member_id, member) in &assigning.members {
+    for (number, member) in assigning.members.values().enumerate() {
         for topic in member.topics.iter() {
-            balance.owners.entry(*topic).or_default().entry(member_id).or_default();
+            balance.owners.entry(*topic).or_default().entry(number).or_default();
         }
     }
-    for (member_id, own) in kept {
-        balance.loads.insert(member_id, own.len());
+    for (member, own) in kept.into_values().enumerate() {
+        balance.loads.insert(member, own.len());
         for (topic, partition) in own {
-            balance.give(topic, member_id, partition);
+            balance.give(topic, member, partition);
         }
     }
     // Topics with few subscribers first: the others have more choice.
@@ -123,7 +126,7 @@ fn heterogeneous(assigning: &Assigning<'_>) -> BTreeMap<Text, Partitions> {
     free.sort_by_key(|(topic, _)| balance.owners.get(topic).map_or(0, BTreeMap::len));
     for (topic, numbers) in free {
         let members = balance.owners.get(&topic).into_iter().flat_map(BTreeMap::keys).copied();
-        let mut by_load: BTreeSet<(usize, &Text)> =
+        let mut by_load: BTreeSet<(usize, Member)> =
             members.map(|member| (balance.load(member), member)).collect();
         for partition in numbers {
             let Some((load, member)) = by_load.pop_first() else { break };
@@ -142,24 +145,21 @@ fn heterogeneous(assigning: &Assigning<'_>) -> BTreeMap<Text, Partitions> {
             break;
         }
     }
-    let mut result: BTreeMap<Text, Partitions> =
-        assigning.members.keys().map(|member| (member.clone(), Partitions::new())).collect();
+    let mut result = vec![Partitions::new(); assigning.members.len()];
     for (topic, owners) in balance.owners {
         for (member, numbers) in owners.into_iter().filter(|(_, numbers)| !numbers.is_empty()) {
-            if let Some(partitions) = result.get_mut(member) {
-                partitions.insert(topic, numbers);
-            }
+            result[member].insert(topic, numbers);
         }
     }
-    result
+    assigning.members.keys().cloned().zip(result).collect()
 }
 
-impl<'a> Balance<'a> {
-    fn load(&self, member: &Text) -> usize {
-        self.loads.get(member).copied().unwrap_or(0)
+impl Balance {
+    fn load(&self, member: Member) -> usize {
+        self.loads.get(&member).copied().unwrap_or(0)
     }
 
-    fn give(&mut self, topic: Uuid, member: &'a Text, partition: i32) {
+    fn give(&mut self, topic: Uuid, member: Member, partition: i32) {
         self.owners.entry(topic).or_default().entry(member).or_default().insert(partition);
     }
 
@@ -167,9 +167,9 @@ impl<'a> Balance<'a> {
     fn even_out(&mut self, topic: Uuid) -> bool {
         let Some(owners) = self.owners.get_mut(&topic) else { return false };
         let loads = &mut self.loads;
-        let load = |loads: &BTreeMap<&Text, usize>, member: &Text| loads.get(member).copied().unwrap_or(0);
-        let mut by_load: BTreeSet<(usize, &'a Text)> =
-            owners.keys().map(|member| (load(loads, member), *member)).collect();
+        let load = |loads: &BTreeMap<Member, usize>, member: Member| loads.get(&member).copied().unwrap_or(0);
+        let mut by_load: BTreeSet<(usize, Member)> =
+            owners.keys().map(|member| (load(loads, *member), *member)).collect();
         let mut moved = false;
         // From the most loaded down: one that has nothing of this topic to give does not stop the next.
         let mut below = None;
@@ -182,7 +182,7 @@ impl<'a> Balance<'a> {
             if from.0 < to.0 + 2 {
                 return moved;
             }
-            let Some(partition) = owners.get_mut(from.1).and_then(BTreeSet::pop_last) else {
+            let Some(partition) = owners.get_mut(&from.1).and_then(BTreeSet::pop_last) else {
                 below = Some(from);
                 continue;
             };
