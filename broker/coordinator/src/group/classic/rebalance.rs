@@ -15,6 +15,9 @@ use crate::group::records;
 use crate::group::timers::TimerKind;
 use crate::group::turn::Turn;
 
+/// How long a rebalance waits at least for a static member. Clients choose the timeout, and this timer repeats until their sessions end.
+const STATIC_WAIT_MS_MIN: u64 = 5_000;
+
 impl ClassicGroup {
     pub(crate) fn rebalance_or_complete_join(&mut self, turn: &mut Turn<'_>) {
         if self.can_rebalance() {
@@ -84,7 +87,7 @@ impl ClassicGroup {
         if !self.elect_joined_leader() && !self.members.is_empty() {
             // Only static members, and none has joined: wait until one does or their sessions end.
             self.join_phase = JoinPhase::Rejoin;
-            self.arm_join_timer(turn, self.rebalance_timeout_ms().max(1));
+            self.arm_join_timer(turn, self.rebalance_timeout_ms().max(STATIC_WAIT_MS_MIN));
             return;
         }
         // Generations are positive and wrap; a group does not live to see it.

@@ -253,3 +253,23 @@ fn when_no_static_member_joins_the_rebalance_waits_for_one_or_their_sessions() {
     h.pass(30_000);
     assert_eq!(h.state("g"), GroupState::Empty);
 }
+
+#[test]
+fn a_rebalance_that_waits_for_static_members_does_not_keep_the_timers_busy() {
+    let mut h = Harness::new(config());
+    let mut one = command(&mut h, "", "a");
+    (one.session_timeout_ms, one.rebalance_timeout_ms) = (60_000, 0);
+    let token = h.send(Command::Join(one));
+    let id = h.joined(token).member_id.to_string();
+    h.join("g", "");
+    let members = h.machine.describe("g").unwrap().members;
+    let other = members.iter().find(|member| *member.member_id != *id).unwrap().member_id.to_string();
+    h.leave("g", &[(&other, None)]);
+    let mut deadlines = std::collections::BTreeSet::new();
+    for _ in 0..40 {
+        h.pass(1_000);
+        deadlines.insert(h.machine.next_deadline_ms());
+    }
+    assert_eq!(h.state("g"), GroupState::PreparingRebalance);
+    assert!(deadlines.len() <= 15, "{deadlines:?}");
+}
