@@ -301,12 +301,12 @@ impl ConsumerGroup {
         memory::Reserved(self.targets.values().flat_map(BTreeMap::values).map(BTreeSet::len).sum())
     }
 
-    /// Whether a member subscribes to the topic, by name or pattern.
-    pub fn is_subscribed(&self, topic: &str) -> bool {
-        self.topic_counts.contains_key(topic)
-            || self.regexes.iter().any(|(regex, resolved)| {
-                self.regex_counts.contains_key(regex) && resolved.topics.contains(topic)
-            })
+    /// The topics that members subscribe to, by name or pattern.
+    pub(crate) fn subscribed_topics(&self) -> BTreeSet<&Text> {
+        let used = self.regexes.iter().filter(|(regex, _)| self.regex_counts.contains_key(*regex));
+        let mut topics: BTreeSet<&Text> = self.topic_counts.keys().collect();
+        topics.extend(used.flat_map(|(_, resolved)| &resolved.topics));
+        topics
     }
 
     /// The state that members and epochs make.

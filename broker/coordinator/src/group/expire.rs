@@ -82,8 +82,9 @@ pub(super) fn expire(group: &mut LiveGroup, durable: &DurableState, turn: &mut T
     let nothing = DurableGroup::default();
     let durable = durable.group(&group.id).unwrap_or(&nothing);
     let in_flight = turn.in_flight();
+    let is_subscribed = group.kind.subscription();
     let expires = |(partition, committed): (&TopicPartition, &CommittedOffset)| {
-        let used = group.kind.is_subscribed(&partition.topic)
+        let used = is_subscribed(&partition.topic)
             || in_flight.has(partition)
             || durable.pending.contains_key(partition);
         let expired =
@@ -91,6 +92,7 @@ pub(super) fn expire(group: &mut LiveGroup, durable: &DurableState, turn: &mut T
         expired.then(|| partition.clone())
     };
     let expired: BTreeSet<TopicPartition> = durable.offsets.iter().filter_map(expires).collect();
+    drop(is_subscribed);
     let may_go = match &group.kind {
         GroupKind::Classic(classic) => classic.pending_members.is_empty(),
         GroupKind::Consumer(_) | GroupKind::Streams(_) => true,

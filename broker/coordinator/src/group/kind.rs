@@ -1,5 +1,7 @@
 //! A group as the leader sees it now, and what each kind of group does where all kinds have the same task.
 
+use std::cell::OnceCell;
+
 use ottla_wire::encode::EncodeError;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
@@ -212,11 +214,14 @@ impl GroupKind {
         }
     }
 
-    /// Whether offsets of the topic must be kept.
-    pub(crate) fn is_subscribed(&self, topic: &Text) -> bool {
-        match self {
+    /// Tells whether offsets of a topic must be kept. It goes through a group's patterns once, however many topics it is asked about.
+    pub(crate) fn subscription(&self) -> impl Fn(&Text) -> bool {
+        let of_consumers = OnceCell::new();
+        move |topic| match self {
             Self::Classic(classic) => classic.is_subscribed(topic),
-            Self::Consumer(consumer) => consumer.group.is_subscribed(topic),
+            Self::Consumer(consumer) => {
+                of_consumers.get_or_init(|| consumer.group.subscribed_topics()).contains(topic)
+            }
             Self::Share(_) => false,
             Self::Streams(streams) => streams.group.is_subscribed(topic),
         }

@@ -1,6 +1,6 @@
 //! Committed offsets: OffsetCommit, TxnOffsetCommit (KIP-98, KIP-447), OffsetFetch, OffsetDelete (KIP-496).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
@@ -199,11 +199,9 @@ pub(super) fn delete(
     }
     let mut results = Vec::with_capacity(command.topics.len());
     let (mut records, mut partitions) = (Vec::new(), Vec::new());
-    let (mut seen, mut subscriptions) = (BTreeSet::new(), BTreeMap::new());
+    let (mut seen, is_subscribed) = (BTreeSet::new(), kind.subscription());
     for TopicResult { topic, partitions: asked } in &command.topics {
-        // The answer can take a look at each pattern of the group, and a request can name a topic a million times.
-        let subscribed = asked.iter().any(|(_, error)| *error == ErrorCode::None)
-            && *subscriptions.entry(topic).or_insert_with(|| kind.is_subscribed(topic));
+        let subscribed = asked.iter().any(|(_, error)| *error == ErrorCode::None) && is_subscribed(topic);
         let mut codes = Vec::with_capacity(asked.len());
         for (partition, error) in asked {
             let error = match error {

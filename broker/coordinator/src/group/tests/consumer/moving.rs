@@ -121,7 +121,7 @@ fn a_pattern_is_resolved_and_follows_new_topics_after_a_pause() {
     h.pass(10_000);
     settle(&mut h, &mut [&mut a]);
     assert_eq!(a.owned.keys().copied().collect::<Vec<_>>(), [1, 2].map(Uuid::from_u128));
-    assert!(h.machine.groups["g"].kind.is_subscribed(&text("re-2")));
+    assert!(h.machine.groups["g"].kind.subscription()(&text("re-2")));
     h.assert_replayed();
     let mut change = |pattern: &str, h: &mut Harness| {
         let reply = h.heartbeat(ConsumerHeartbeat { regex: Some(text(pattern)), ..a.command() });
