@@ -1,6 +1,6 @@
 //! Checks that each key or value of a batch names a schema that is registered under the right subject. It does not look at the payload.
 //!
-//! The records of a batch nearly always have the same schema, so most of them cost one comparison with the record before.
+//! The records of a batch nearly always have the same schema, so the registry is asked only once for each different mark.
 
 use ottla_metadata::config::{SchemaValidation, SubjectStrategy};
 use ottla_schema::framing::{self, KEY_HEADER, SchemaMark, VALUE_HEADER};
@@ -10,8 +10,12 @@ use uuid::Uuid;
 
 use super::SchemaService;
 
-/// Marks of one batch that are remembered as valid.
-const ACCEPTED_MAX: usize = 16;
+/// Questions to the registry for one batch. One Protobuf message has countless marks, because a varint can be padded.
+const LOOKUPS_MAX: u64 = 10_000;
+/// The same with [`Patience::None`]. A batch that needs more waits for a turn.
+const QUICK_LOOKUPS_MAX: u64 = 64;
+/// A lookup takes about as long as to check so many bytes of records.
+const LOOKUP_WORK_BYTES: u64 = 4 << 10;
 
 /// What an inspector can do about a schema that it does not find at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,7 +38,7 @@ struct Part {
     beginning: Vec<u8>,
     /// The next header value belongs to this part.
     is_header_next: bool,
-    /// Beginnings that were found valid, cut to the bytes that decide that.
+    /// Beginnings that were found valid, cut to the bytes that decide that. They are sorted, and none begins with another.
     accepted: Vec<Vec<u8>>,
 }
 
@@ -61,6 +65,35 @@ impl Part {
         let beginning = beginning.filter(|bytes| field != own || bytes.first() == Some(&0));
         beginning.unwrap_or(&[]).clone_into(&mut self.beginning);
     }
+
+    /// Has `judge` look at the current record, unless an earlier one had the same mark. See [`Judge::check`].
+    fn check(&mut self, judge: impl FnOnce(&Self) -> Result<usize, String>) -> Result<(), String> {
+        if self.is_null {
+            return Ok(());
+        }
+        let place = self.accepted.partition_point(|known| *known <= self.beginning);
+        if !self.accepted[..place].last().is_some_and(|known| self.beginning.starts_with(known)) {
+            let length = judge(self)?;
+            self.accepted.insert(place, self.beginning[..length].to_vec());
+        }
+        Ok(())
+    }
+}
+
+/// How often the registry was asked about one batch.
+#[derive(Default)]
+struct Lookups(u64);
+
+impl Lookups {
+    /// Counts one more, if the batch may have it.
+    fn take(&mut self, patience: Patience) -> Result<(), String> {
+        let max = if patience == Patience::None { QUICK_LOOKUPS_MAX } else { LOOKUPS_MAX };
+        if self.0 >= max {
+            return Err(format!("the batch names more than {max} different schemas; send smaller batches"));
+        }
+        self.0 += 1;
+        Ok(())
+    }
 }
 
 /// Asks the registry.
@@ -69,6 +102,7 @@ struct Judge<'a> {
     topic: &'a str,
     patience: Patience,
     budget: Budget,
+    lookups: Lookups,
     is_unsure: bool,
 }
 
@@ -91,13 +125,25 @@ impl SchemaService {
         SchemaInspector {
             key: demands.key.map(|strategy| Part::new("key", strategy)),
             value: demands.value.map(|strategy| Part::new("value", strategy)),
-            judge: Judge { service: self, topic, patience, budget: Budget::default(), is_unsure: false },
+            judge: Judge {
+                service: self,
+                topic,
+                patience,
+                budget: Budget::default(),
+                lookups: Lookups::default(),
+                is_unsure: false,
+            },
             has_refused: false,
         }
     }
 }
 
 impl SchemaInspector<'_> {
+    /// The time of its lookups, as the number of bytes that can be checked in that time.
+    pub fn work_bytes(&self) -> u64 {
+        self.judge.lookups.0 * LOOKUP_WORK_BYTES
+    }
+
     /// Whether its verdict is final. If not, it has refused a record that might pass with more patience.
     pub fn finish(self) -> bool {
         if self.has_refused && !self.judge.is_unsure {
@@ -119,13 +165,7 @@ impl Inspector for SchemaInspector<'_> {
 
     fn record(&mut self) -> Result<(), String> {
         for part in [&mut self.key, &mut self.value].into_iter().flatten() {
-            if part.is_null || part.accepted.iter().any(|known| part.beginning.starts_with(known)) {
-                continue;
-            }
-            let length = self.judge.check(part).inspect_err(|_| self.has_refused = true)?;
-            if part.accepted.len() < ACCEPTED_MAX {
-                part.accepted.push(part.beginning[..length].to_vec());
-            }
+            part.check(|part| self.judge.check(part)).inspect_err(|_| self.has_refused = true)?;
         }
         Ok(())
     }
@@ -138,6 +178,9 @@ impl Judge<'_> {
         let Some((mark, rest)) = framing::split(&part.beginning) else {
             return Err(format!("the {name} has no schema id, but the topic '{}' requires one", self.topic));
         };
+        self.lookups
+            .take(self.patience)
+            .inspect_err(|_| self.is_unsure |= self.patience == Patience::None)?;
         let subject = match part.strategy {
             SubjectStrategy::Topic => Some((format!("{}-{name}", self.topic), rest)),
             SubjectStrategy::Record => self.record_name(mark, rest),
@@ -182,5 +225,41 @@ impl Judge<'_> {
         let has_indexes = schema.schema_type() == SchemaType::Protobuf;
         let (indexes, rest) = if has_indexes { framing::message_indexes(rest)? } else { (Vec::new(), rest) };
         Some((schema.record_name(&indexes)?, rest))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Checks a record for each id, of which only the negative ones are invalid. Returns the lookups and the refused records.
+    fn check(ids: impl Iterator<Item = i32>, patience: Patience) -> (u64, usize) {
+        let (mut part, mut lookups) = (Part::new("value", SubjectStrategy::Topic), Lookups::default());
+        let refused = ids.enumerate().filter(|(index, id)| {
+            let value = [&framing::prefix(*id)[..], &index.to_le_bytes()[..index % 3]].concat();
+            part.see((Field::Value, VALUE_HEADER), Field::Value, Some(&value));
+            let judge = |_: &Part| {
+                lookups.take(patience)?;
+                if *id < 0 { Err(String::new()) } else { Ok(framing::prefix(*id).len()) }
+            };
+            part.check(judge).is_err()
+        });
+        let refused = refused.count();
+        (lookups.0, refused)
+    }
+
+    #[test]
+    fn each_valid_mark_of_a_batch_is_looked_up_once() {
+        let ids = || (0..5_000).map(|index| index * 7 % 500);
+        assert_eq!(check(ids(), Patience::CaughtUp), (500, 0));
+        assert_eq!(check(ids().chain([-1, 3, -1]), Patience::CaughtUp), (502, 2));
+    }
+
+    #[test]
+    fn a_batch_gets_only_so_many_lookups() {
+        assert_eq!(check((0..70).chain(0..64), Patience::None), (QUICK_LOOKUPS_MAX, 6));
+        for patience in [Patience::Behind, Patience::CaughtUp] {
+            assert_eq!(check(0..10_003, patience), (LOOKUPS_MAX, 3));
+        }
     }
 }

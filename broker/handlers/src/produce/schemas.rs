@@ -26,7 +26,11 @@ pub(super) fn append_quickly(
                 ClientAppend::Large(records)
             }
         }
-        other => other,
+        ClientAppend::Over(Ok(mut appended)) => {
+            appended.work_bytes = appended.work_bytes.saturating_add(inspector.work_bytes());
+            ClientAppend::Over(Ok(appended))
+        }
+        large @ ClientAppend::Large(_) => large,
     }
 }
 
