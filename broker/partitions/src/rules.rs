@@ -341,9 +341,9 @@ fn compression_work_bytes(valid: &ValidatedBatch) -> u64 {
 fn stored(valid: &ValidatedBatch, records: Bytes, rules: &ProduceRules) -> Result<Checked, Refusal> {
     let mut valid = *valid;
     if let Some((_, Some(level))) = &mut valid.recompress
-        && valid.plain_bytes > DECOMPRESSED_SMALL_BYTES
+        && valid.plain_bytes > RECOMPRESSED_SMALL_BYTES
     {
-        // Other large batches wait meanwhile.
+        // Other large batches wait meanwhile. Batches of the size that clients send by default keep their level.
         *level = 1;
     }
     let grown_bytes_max = records.len().saturating_mul(GROWTH_MAX).max(GROWN_BYTES_MAX);
@@ -504,6 +504,21 @@ mod tests {
         };
         let too_large = ottla_wire::error_code::ErrorCode::MessageTooLarge;
         assert_eq!([stored(15 << 20), stored(17 << 20)], [Ok(()), Err(too_large)]);
+    }
+
+    #[test]
+    fn only_small_batches_get_the_compression_level_of_their_topic() {
+        let stored = |level: &str, value_bytes: usize| {
+            let properties = [("compression.type", "gzip"), ("compression.gzip.level", level)];
+            let properties = properties.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+            let rules = Rules::of(&MetadataImage::default(), &properties, BrokerId(1), "t");
+            let mut builder =
+                BatchBuilder::new(BatchOptions { codec: Codec::Zstd, ..BatchOptions::default() });
+            builder.add(0, None, Some(&vec![7; value_bytes]), &[]).unwrap();
+            rules.check(builder.finish().unwrap(), 9, 0, None).unwrap().records
+        };
+        let keeps_level = |value_bytes| stored("9", value_bytes) != stored("1", value_bytes);
+        assert_eq!([keeps_level(1_048_000), keeps_level(1_049_000)], [true, false]);
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Decides for each batch of a request: refuse it, append it at once, or defer it until the client has a turn.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -45,6 +46,33 @@ pub(super) struct Deferred {
     records: Bytes,
 }
 
+/// The deferred batches of a request, in their order.
+struct Backlog<B> {
+    batches: Vec<B>,
+    partitions: HashSet<PartitionId>,
+}
+
+impl<B> Backlog<B> {
+    fn new() -> Self {
+        Self { batches: Vec::new(), partitions: HashSet::new() }
+    }
+
+    fn push(&mut self, partition: PartitionId, batch: B) {
+        self.partitions.insert(partition);
+        self.batches.push(batch);
+    }
+
+    /// Whether a further batch for this partition has to wait too. If a request names a partition twice, its batches keep their order.
+    fn holds_up(&self, partition: PartitionId) -> bool {
+        self.partitions.contains(&partition)
+    }
+
+    fn take(&mut self) -> Vec<B> {
+        self.partitions.clear();
+        std::mem::take(&mut self.batches)
+    }
+}
+
 /// One request while its batches are appended.
 pub(super) struct Append {
     context: Arc<BrokerContext>,
@@ -60,7 +88,7 @@ pub(super) struct Append {
     checked_bytes: u64,
     /// A batch waits for the client's rate. The rest of the request waits too, so that its batches keep their order.
     waits_for_rate: bool,
-    deferred: Vec<Deferred>,
+    deferred: Backlog<Deferred>,
     refusals: Refusals,
     acks: Acks,
 }
@@ -85,7 +113,7 @@ impl Append {
             growth: Growth::new(request.acks),
             checked_bytes: 0,
             waits_for_rate: false,
-            deferred: Vec::new(),
+            deferred: Backlog::new(),
             refusals: Refusals::new(),
             acks: Acks::of(request),
         }
@@ -155,8 +183,7 @@ impl Append {
             return self.refused(index, replica.as_leader().refuse_for_now(&records, GROWN_TOO_MUCH));
         }
         self.waits_for_rate |= self.growth.must_wait(replica);
-        // The search is short: after three large batches, one of the other conditions holds.
-        let follows_deferred = || self.deferred.iter().any(|batch| Arc::ptr_eq(&batch.replica, replica));
+        let follows_deferred = || self.deferred.holds_up(replica.id());
         if self.waits_for_rate || self.checked_bytes > CHECKED_QUICKLY_BYTES_MAX || follows_deferred() {
             return self.defer(place, replica, records);
         }
@@ -177,20 +204,20 @@ impl Append {
 
     /// Returns a stand-in: the response for the partition follows.
     fn defer(&mut self, place: Place, replica: &Arc<Partition>, records: Bytes) -> PartitionResponse {
-        self.deferred.push(Deferred { place, replica: Arc::clone(replica), records });
+        self.deferred.push(replica.id(), Deferred { place, replica: Arc::clone(replica), records });
         PartitionResponse::default()
     }
 
     pub(super) fn has_deferred(&self) -> bool {
-        !self.deferred.is_empty()
+        !self.deferred.batches.is_empty()
     }
 
     pub(super) fn take_deferred(&mut self) -> Vec<Deferred> {
-        std::mem::take(&mut self.deferred)
+        self.deferred.take()
     }
 
     pub(super) fn deferred_need_schemas(&self) -> bool {
-        self.deferred.iter().any(|batch| batch.replica.schema_validation().is_some())
+        self.deferred.batches.iter().any(|batch| batch.replica.schema_validation().is_some())
     }
 
     /// See [`Growth::to_wait_for`].
@@ -204,8 +231,8 @@ impl Append {
         if self.growth.must_refuse(replica) {
             return self.refuse_for_now(batch, GROWN_TOO_MUCH);
         }
-        // If a request names a partition twice, its batches keep their order.
-        let Some(request) = self.request(*place).ok().filter(|_| !self.has_deferred()) else {
+        let Some(request) = self.request(*place).ok().filter(|_| !self.deferred.holds_up(replica.id()))
+        else {
             return self.defer(*place, replica, records.clone());
         };
         let request = ClientRequest { has_turn: true, ..request };
@@ -301,5 +328,22 @@ impl Append {
     fn refused(&mut self, index: i32, refusal: ProduceRefusal) -> PartitionResponse {
         self.context.metrics.failed_produces.inc();
         self.refusals.add(index, refusal)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deferred_batch_holds_up_only_its_own_partition() {
+        let partition = |topic: u128, index| PartitionId { topic_id: uuid::Uuid::from_u128(topic), index };
+        let mut backlog = Backlog::new();
+        backlog.push(partition(1, 0), "first");
+        backlog.push(partition(1, 0), "second");
+        let asked = [partition(1, 0), partition(1, 1), partition(2, 0)];
+        assert_eq!(asked.map(|partition| backlog.holds_up(partition)), [true, false, false]);
+        assert_eq!(backlog.take(), ["first", "second"]);
+        assert!(!backlog.holds_up(partition(1, 0)), "the next round begins with the first batch");
     }
 }

@@ -1,8 +1,8 @@
-//! Appends the deferred batches of a request, one in each turn: a request can have thousands.
+//! Appends the deferred batches of a request in turns: a request can have thousands.
 //!
 //! They first take turns as small batches. Those that turn out to be large then take turns with the large batches of other clients.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ottla_api::context::BrokerContext;
 use ottla_api::quotas::WriteCharge;
@@ -14,9 +14,14 @@ use ottla_security::turns::{Asker, Taken, Turns};
 use ottla_wire::messages::ProduceResponse;
 use ottla_wire::messages::produce_response::PartitionResponse;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit};
+use tokio::time::Instant;
 
 use super::append::{Append, Deferred};
 use crate::Call;
+
+/// A request keeps its turn until its batches have taken this long. Otherwise, each of its quick batches would wait for a slow batch
+/// of another client.
+const TURN_TIME: Duration = Duration::from_millis(100);
 
 /// Why a client has to send large batches again.
 const TOO_MUCH_WAITS: &str = "too many large batches from this client are waiting to be checked";
@@ -72,10 +77,12 @@ async fn in_turns(
     let mut queue = Queue::new(turns, asker);
     for batch in append.take_deferred() {
         // Nobody closes the semaphores, so this does not fail.
-        let _turn = queue.next_turn(append.charge_to_wait_for(&batch)).await;
+        let _ = queue.next_turn(append.charge_to_wait_for(&batch)).await;
         let began = Instant::now();
         batch.place.put(response, aside(|| work(append, &batch)));
-        response.throttle_time_ms = response.throttle_time_ms.max(count(began.elapsed()));
+        let took = began.elapsed();
+        queue.count(took);
+        response.throttle_time_ms = response.throttle_time_ms.max(count(took));
     }
 }
 
@@ -85,26 +92,36 @@ struct Queue<'a> {
     asker: &'a Asker,
     /// The request keeps its place at the front from one turn to the next.
     first: Option<OwnedSemaphorePermit>,
+    /// Its turn, and the time that is left of it.
+    turn: Option<(Taken, Duration)>,
 }
 
 impl<'a> Queue<'a> {
     fn new(turns: &'a Turns, asker: &'a Asker) -> Self {
-        Self { turns, asker, first: None }
+        Self { turns, asker, first: None, turn: None }
     }
 
-    /// Waits until `charge` has room, and for a turn.
+    /// Counts the time of a batch, and ends the turn if it is used up.
+    fn count(&mut self, took: Duration) {
+        self.turn = self.turn.take().and_then(|(turn, left)| Some((turn, left.checked_sub(took)?)));
+    }
+
+    /// Waits until `charge` has room, and for a turn, unless the request still has one.
     ///
     /// The request leaves the queue while it waits for room, because the requests behind it may have nothing to do with that rate. It checks
     /// again when it is back at the front. Otherwise, all requests that waited would use the same room.
-    async fn next_turn(&mut self, charge: Option<&WriteCharge>) -> Result<Taken, AcquireError> {
+    async fn next_turn(&mut self, charge: Option<&WriteCharge>) -> Result<(), AcquireError> {
         loop {
             if self.first.is_none() {
                 self.first = Some(self.turns.first_in_queue(self.asker).await?);
             }
             let Some(charge) = charge.filter(|charge| charge.is_overdrawn()) else {
-                return self.turns.next(self.asker).await;
+                if self.turn.is_none() {
+                    self.turn = Some((self.turns.next(self.asker).await?, TURN_TIME));
+                }
+                return Ok(());
             };
-            self.first = None;
+            (self.turn, self.first) = (None, None);
             charge.wait_for_room().await;
         }
     }
@@ -141,11 +158,30 @@ mod tests {
         let another_has_a_turn = || Queue::new(&turns, &asker).next_turn(None).now_or_never().is_some();
         let mut queue = Queue::new(&turns, &asker);
         assert!(queue.next_turn(Some(&charge)).now_or_never().is_some());
+        queue.count(2 * TURN_TIME);
         assert!(!another_has_a_turn(), "within its rate, a request keeps its place");
+        assert!(queue.next_turn(Some(&charge)).now_or_never().is_some());
         charge.count_batch(1 << 30);
         let mut waiting = pin!(queue.next_turn(Some(&charge)));
         assert!(waiting.as_mut().now_or_never().is_none());
         assert!(another_has_a_turn());
+    }
+
+    #[tokio::test]
+    async fn many_quick_batches_wait_for_one_slow_batch_of_another_user() {
+        let (turns, order) = (Turns::default(), std::cell::RefCell::new(String::new()));
+        let request = async |user: &str, batches: usize, each_ms: u64| {
+            let asker = Asker::new(&Principal::user(user), [10, 0, 0, 1].into());
+            let mut queue = Queue::new(&turns, &asker);
+            for _ in 0..batches {
+                queue.next_turn(None).await.unwrap();
+                order.borrow_mut().push_str(user);
+                tokio::task::yield_now().await;
+                queue.count(Duration::from_millis(each_ms));
+            }
+        };
+        futures_util::future::join(request("e", 4, 1_000), request("b", 6, 30)).await;
+        assert_eq!(*order.borrow(), "ebbbbebbee");
     }
 
     #[test]
