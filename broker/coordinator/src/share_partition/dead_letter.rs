@@ -233,10 +233,12 @@ impl Contents {
             let at = letters.partition_point(|letter| letter.last < offset);
             letters.get(at).is_some_and(|letter| letter.first <= offset)
         };
+        let last = letters.last().map_or(-1, |letter| letter.last);
         for batch in batches {
             // A batch that cannot be read gives nothing, as if it were empty.
             let records = batch.records_limited(PLAIN_BYTES_MAX).map(|records| records.with_headers_max(0));
-            for record in records.into_iter().flatten().map_while(Result::ok) {
+            let records = records.into_iter().flatten().map_while(Result::ok);
+            for record in records.take_while(|record| record.offset <= last) {
                 let content = Content { key: record.key, value: record.value };
                 let bytes = content.bytes();
                 if !is_wanted(record.offset) || bytes > bytes_max {
@@ -250,6 +252,9 @@ impl Contents {
                 contents.known.insert(record.offset, content);
             }
             contents.until = Some(batch.header.next_offset());
+            if batch.header.last_offset() >= last {
+                break;
+            }
         }
         contents
     }

@@ -160,6 +160,17 @@ fn log(base_offset: i64, lengths: &[usize]) -> Batch {
 }
 
 #[test]
+fn no_batch_after_the_last_letter_is_unpacked() {
+    let given = [letters(1, 1, 1, Cause::Rejected), letters(3, 3, 1, Cause::Rejected)];
+    let mut batches = [log(0, &[1, 2]), log(2, &[3, 4]), log(4, &[5]), log(5, &[6])].into_iter();
+    let contents = Contents::of(&given, &mut batches, 1_100);
+    assert_eq!(batches.len(), 2);
+    let (bytes, _) = fill(ORIGIN, &given, &contents, 1_100, 1).unwrap();
+    let lengths: Vec<_> = read(&bytes).iter().map(|record| record.value.as_ref().map(Bytes::len)).collect();
+    assert_eq!(lengths, [Some(2), Some(4)]);
+}
+
+#[test]
 fn copies_come_in_batches_that_fit_the_topic() {
     let given = [letters(1, 4, 1, Cause::Rejected), letters(6, 7, 1, Cause::Rejected)];
     let log = [log(0, &[10, 600, 600, 5_000, 20]), log(5, &[1, 30]), log(8, &[1])];
