@@ -18,11 +18,12 @@ use ottla_metadata::config::{broker_value, topic_value};
 use ottla_metadata::image::MetadataImage;
 use ottla_partitions::{Isolation, Partition, ReplicaManager};
 use ottla_proto::controller as proto;
+use ottla_security::asker::{Asker, user_share};
+use ottla_security::turns::Turns;
 use ottla_wire::encode::Records;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{ProduceRequest, produce_request};
-use ottla_wire::records::{Batch, Batches};
-use tokio::sync::Semaphore;
+use ottla_wire::records::Batches;
 use uuid::Uuid;
 
 use super::batches::{READ_BYTES_MAX, read};
@@ -80,8 +81,7 @@ struct Target {
 
 /// See the module.
 pub(super) struct DeadLetterWriter {
-    /// Limits how many tasks build batches of dead letters at the same time.
-    turns: Semaphore,
+    turns: LetterTurns,
     /// The leaders of the dead-letter topics.
     leaders: Peers,
     replicas: Arc<ReplicaManager>,
@@ -94,7 +94,7 @@ pub(super) struct DeadLetterWriter {
 impl DeadLetterWriter {
     pub(super) fn new(foundation: &ShareFoundation, counters: &Arc<ShareCounters>) -> Self {
         Self {
-            turns: Semaphore::new(WRITES_AT_ONCE),
+            turns: LetterTurns::default(),
             leaders: Peers::new("ottla-dead-letters", ANSWER_TIMEOUT),
             replicas: Arc::clone(&foundation.replicas),
             controller: foundation.controller.clone(),
@@ -174,10 +174,11 @@ impl DeadLetterWriter {
             .ok_or_else(|| Failure::Passes("this broker does not know the new topic yet".to_owned()))?;
         let caller = live.lock().caller.clone();
         caller.wait().await;
-        // It is closed by nobody.
-        let turn = self.turns.acquire().await;
+        let asker = caller.owner().cloned().unwrap_or_default();
+        // Nobody closes the semaphores, so this does not fail.
+        let turn = self.turns.writes.take(&asker).await;
         let contents = if copies_records(&image, group_id) {
-            contents(&live.replica, letters, target.bytes_max).await
+            self.turns.contents(&asker, &live.replica, letters, target.bytes_max).await
         } else {
             Contents::default()
         };
@@ -301,19 +302,68 @@ fn is_true(text: &str) -> bool {
     text.trim().eq_ignore_ascii_case("true")
 }
 
-/// Reads what the letters copy. What cannot be read is left out: the letter says where it is.
-async fn contents(replica: &Arc<Partition>, letters: &[DeadLetters], bytes_max: usize) -> Contents {
-    let (replica, letters) = (Arc::clone(replica), letters.to_vec());
-    let from = letters.first().map_or(0, |letter| letter.first);
-    // It reads a file, and may decompress much. One request can give up records of all partitions, so they take turns.
-    static TURN: Semaphore = Semaphore::const_new(1);
-    let turn = TURN.acquire().await;
-    let reading = tokio::task::spawn_blocking(move || {
-        let _turn = turn;
-        let result = read(&replica, from, Isolation::ReadUncommitted, READ_BYTES_MAX);
-        let bytes = result.slice.and_then(|slice| slice.to_bytes().ok()).unwrap_or_default();
-        let batches: Vec<Batch> = Batches::new(bytes).map_while(Result::ok).collect();
-        Contents::of(&letters, batches, bytes_max)
-    });
-    reading.await.unwrap_or_default()
+/// One request can give up records of all partitions, so users take turns.
+struct LetterTurns {
+    /// To make a batch of dead letters and write it.
+    writes: Turns,
+    /// To read what the letters copy, which may decompress much.
+    reads: Turns,
+}
+
+impl Default for LetterTurns {
+    fn default() -> Self {
+        Self {
+            writes: Turns::new(WRITES_AT_ONCE, user_share(WRITES_AT_ONCE)),
+            reads: Turns::for_long_steps(),
+        }
+    }
+}
+
+impl LetterTurns {
+    /// Reads what the letters copy. What cannot be read is left out: the letter says where it is.
+    async fn contents(
+        &self,
+        asker: &Asker,
+        replica: &Arc<Partition>,
+        letters: &[DeadLetters],
+        bytes_max: usize,
+    ) -> Contents {
+        let (replica, letters) = (Arc::clone(replica), letters.to_vec());
+        let from = letters.first().map_or(0, |letter| letter.first);
+        let turn = self.reads.take(asker).await;
+        let reading = tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            let result = read(&replica, from, Isolation::ReadUncommitted, READ_BYTES_MAX);
+            let bytes = result.slice.and_then(|slice| slice.to_bytes().ok()).unwrap_or_default();
+            Contents::of(&letters, Batches::new(bytes).map_while(Result::ok), bytes_max)
+        });
+        reading.await.unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_test_images::TOPIC;
+
+    use super::*;
+    use crate::test_replicas::led;
+
+    #[tokio::test]
+    async fn the_dead_letters_of_one_user_do_not_hold_up_another() {
+        let dir = tempfile::tempdir().unwrap();
+        let (replicas, _grant) = led(dir.path());
+        let turns = Arc::new(LetterTurns::default());
+        let begin = |user: &str| {
+            let (turns, asker) = (Arc::clone(&turns), Asker::named(user));
+            let replica = replicas.by_name(TOPIC, 0).unwrap();
+            tokio::spawn(async move {
+                let _turn = turns.writes.take(&asker).await;
+                turns.contents(&asker, &replica, &[], 1).await
+            })
+        };
+        let _long_read = turns.reads.take(&Asker::named("eve")).await;
+        let of_eve: Vec<_> = (0..2 * WRITES_AT_ONCE).map(|_| begin("eve")).collect();
+        tokio::time::timeout(Duration::from_secs(20), begin("bob")).await.unwrap().unwrap();
+        assert!(!of_eve.iter().any(tokio::task::JoinHandle::is_finished));
+    }
 }

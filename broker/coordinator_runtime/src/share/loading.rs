@@ -8,8 +8,8 @@ use ottla_coordinator::share_state::{Command, NO_START_OFFSET, ReadState};
 use ottla_link::Clock;
 use ottla_link::log_limit::LogLimit;
 use ottla_metadata::image::LeaderEpoch;
-use ottla_partitions::{Isolation, OffsetQuery, OffsetSearch, Partition};
-use ottla_security::turns::Asker;
+use ottla_partitions::{Isolation, OffsetQuery, OffsetSearch};
+use ottla_security::turns::{Asker, Turns};
 use ottla_wire::error_code::ErrorCode;
 
 use super::Refused;
@@ -17,17 +17,19 @@ use super::live::LivePartition;
 use super::persister::Persister;
 use super::settings::{GroupSettings, OffsetReset, Settings};
 
+/// A group can begin inside an open transaction.
+const ISOLATION: Option<Isolation> = Some(Isolation::ReadUncommitted);
+
 /// See the module.
 pub(super) struct Loader {
     persister: Arc<Persister>,
     settings: Settings,
-    /// Held during a search for a first offset by time.
-    search_turn: tokio::sync::Mutex<()>,
+    searches: Searches,
 }
 
 impl Loader {
     pub(super) fn new(persister: Arc<Persister>, settings: Settings) -> Self {
-        Self { persister, settings, search_turn: tokio::sync::Mutex::default() }
+        Self { persister, settings, searches: Searches::default() }
     }
 
     /// The state machine and its state epoch. A start offset that is found here is written before anything is given to anybody:
@@ -42,7 +44,7 @@ impl Loader {
         let settings = self.settings.of(&live.key.group_id);
         let mut start_offset = state.start_offset;
         if start_offset == NO_START_OFFSET {
-            start_offset = self.first_offset(&live.replica, settings).await?;
+            start_offset = self.first_offset(live, asker, settings).await?;
             let begins = Command::Write {
                 state_epoch: state.state_epoch,
                 leader_epoch,
@@ -84,18 +86,17 @@ impl Loader {
     }
 
     /// Where a group begins that has never read the partition.
-    ///
-    /// A search by time may decompress a large batch, and one fetch can start thousands. So they run one at a time, and not on a worker.
     async fn first_offset(
         &self,
-        replica: &Arc<Partition>,
+        live: &LivePartition,
+        asker: &Asker,
         settings: GroupSettings,
     ) -> Result<i64, ErrorCode> {
-        let isolation = Some(Isolation::ReadUncommitted);
+        let replica = &live.replica;
         let latest = || {
             replica
                 .reader()
-                .list_offset(OffsetQuery::Latest, isolation, LeaderEpoch::UNKNOWN)
+                .list_offset(OffsetQuery::Latest, ISOLATION, LeaderEpoch::UNKNOWN)
                 .map(|found| found.offset.0)
         };
         let since_ms = match settings.reset {
@@ -103,17 +104,82 @@ impl Loader {
             OffsetReset::Earliest => return Ok(replica.view().log_start_offset.0.max(0)),
             OffsetReset::By(duration_ms) => Clock::wall_ms().saturating_sub(duration_ms).max(0),
         };
-        let mut search = OffsetSearch::new(OffsetQuery::AtOrAfter(since_ms), isolation, LeaderEpoch::UNKNOWN);
+        self.searches.first_since(live, asker, since_ms).await?.map_or_else(latest, Ok)
+    }
+}
+
+/// Searches by time. A step may decompress a large batch, and one fetch can start thousands of searches. So users take turns, and the
+/// steps do not run on a worker.
+struct Searches(Turns);
+
+impl Default for Searches {
+    fn default() -> Self {
+        Self(Turns::for_long_steps())
+    }
+}
+
+impl Searches {
+    /// The offset of the first record at or after a time. `None`: there is none.
+    async fn first_since(
+        &self,
+        live: &LivePartition,
+        asker: &Asker,
+        since_ms: i64,
+    ) -> Result<Option<i64>, ErrorCode> {
+        let mut search = OffsetSearch::new(OffsetQuery::AtOrAfter(since_ms), ISOLATION, LeaderEpoch::UNKNOWN);
         loop {
             // Only for one step, because a search can go over gigabytes.
-            let _turn = self.search_turn.lock().await;
-            let replica = Arc::clone(replica);
+            let _turn = self.0.take(asker).await;
+            if let Some(error) = live.lock().ended {
+                return Err(error);
+            }
+            let replica = Arc::clone(&live.replica);
             let step = tokio::task::spawn_blocking(move || replica.reader().search_step(search)).await;
             match step.unwrap_or(Err(ErrorCode::UnknownServerError))? {
-                ControlFlow::Break(found) if found.offset.is_known() => return Ok(found.offset.0),
-                ControlFlow::Break(_) => return latest(),
+                ControlFlow::Break(found) => return Ok(found.offset.is_known().then_some(found.offset.0)),
                 ControlFlow::Continue(rest) => search = rest,
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use ottla_coordinator::share_state::ShareKey;
+    use ottla_test_images::TOPIC;
+
+    use super::*;
+    use crate::client_memory::ClientMemory;
+    use crate::share::live::RangesMemory;
+    use crate::test_replicas::led;
+
+    #[tokio::test]
+    async fn a_search_waits_for_no_step_of_another_user_and_ends_with_its_share_partition() {
+        let dir = tempfile::tempdir().unwrap();
+        let (replicas, _grant) = led(dir.path());
+        let (searches, memory) = (Arc::new(Searches::default()), ClientMemory::new("tests", usize::MAX));
+        let begin = |user: &str| {
+            let key = ShareKey { group_id: "g".into(), topic_id: uuid::Uuid::nil(), partition: 0 };
+            let memory = RangesMemory::take(&memory, None, "g").unwrap();
+            let live = LivePartition::new(key, 5, replicas.by_name(TOPIC, 0).unwrap(), memory);
+            let (searches, searched, asker) = (Arc::clone(&searches), Arc::clone(&live), Asker::named(user));
+            (live, tokio::spawn(async move { searches.first_since(&searched, &asker, 0).await }))
+        };
+        let long_step = searches.0.take(&Asker::named("eve")).await;
+        let of_eve: Vec<_> = (0..20).map(|_| begin("eve")).collect();
+        let of_bob: Vec<_> = (0..20).map(|_| begin("bob")).collect();
+        for (_, search) in of_bob {
+            let found = tokio::time::timeout(Duration::from_secs(20), search).await.unwrap();
+            assert_eq!(found.unwrap(), Ok(None));
+        }
+        for (live, _) in &of_eve {
+            live.end(ErrorCode::FencedStateEpoch);
+        }
+        drop(long_step);
+        for (_, search) in of_eve {
+            assert_eq!(search.await.unwrap(), Err(ErrorCode::FencedStateEpoch));
         }
     }
 }
