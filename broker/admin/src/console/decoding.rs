@@ -130,7 +130,7 @@ pub(super) async fn decode(
             }
         }
     };
-    console.compute(work).await;
+    console.steps.compute(work).await;
 }
 
 #[cfg(test)]

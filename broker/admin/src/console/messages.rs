@@ -7,6 +7,7 @@
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use axum::Extension;
 use axum::extract::{Path, State};
@@ -134,6 +135,7 @@ pub(super) async fn read(
         times,
     );
     let share = Budget::share(partitions.len());
+    let has_begun = &AtomicBool::new(false);
     let scans = partitions.iter().map(|partition| {
         let key = (topic.clone(), *partition);
         let bounds = starts.get(&key).zip(ends.get(&key)).map(|(start, end)| (*start, *end));
@@ -150,6 +152,7 @@ pub(super) async fn read(
                 filter: &wanted.filter,
                 shown_bytes: wanted.shown_bytes,
                 encoded_bytes: ANSWER_BYTES_MAX / wanted.limit,
+                has_begun,
             };
             // No record at or after a time: reading begins at the end.
             let first = match wanted.from {

@@ -12,6 +12,7 @@
 //! | `answer` | JSON and errors |
 //! | `assets` | the pages: files in this directory, embedded in the binary |
 //! | `peers` | connections to brokers |
+//! | `steps` | users take turns with work that keeps a thread busy |
 //! | `offsets` | first and last offsets of partitions, and their sizes |
 //! | `group_details` | details of groups from their coordinators |
 //! | `scan`, `filter` | reads a partition and skips what the user does not want to see |
@@ -38,6 +39,7 @@ mod produce;
 mod quotas;
 mod scan;
 mod schemas;
+mod steps;
 mod topic_changes;
 mod topics;
 mod traffic;
@@ -57,6 +59,7 @@ use tokio_util::task::TaskTracker;
 use self::answer::ApiError;
 use self::offsets::Sizes;
 use self::peers::Peers;
+use self::steps::Steps;
 use crate::grpc::AdminService;
 use crate::http::Login;
 use crate::operations::Node;
@@ -64,9 +67,6 @@ use crate::operations::cluster::Overview;
 
 /// Bytes of a request's body.
 const BODY_BYTES_MAX: usize = 64 * 1024;
-
-/// Steps that decompress, decode or hash at the same time.
-const STEPS_MAX: usize = 2;
 
 /// The console of a node.
 pub struct Console {
@@ -82,8 +82,7 @@ pub struct Console {
     readers: Turns,
     /// For lists of groups: one at a time for each user. They wait for brokers, so no user waits for the turn of another.
     group_lists: Turns,
-    /// For steps that keep a thread busy.
-    steps: Semaphore,
+    steps: Steps,
 }
 
 impl Console {
@@ -99,7 +98,7 @@ impl Console {
             turns: Turns::new(guard::REQUESTS_MAX, guard::REQUESTS_PER_CLIENT_MAX),
             readers: Turns::new(guard::READERS_MAX, guard::READERS_PER_CLIENT_MAX),
             group_lists: Turns::new(Semaphore::MAX_PERMITS, 1),
-            steps: Semaphore::new(STEPS_MAX),
+            steps: Steps::default(),
         })
     }
 
@@ -117,12 +116,6 @@ impl Console {
     /// The node's broker.
     fn context(&self) -> Result<&Arc<BrokerContext>, ApiError> {
         self.broker.get().ok_or_else(ApiError::no_broker)
-    }
-
-    /// Runs work that keeps a thread busy, while other threads take over its tasks.
-    async fn compute<T>(&self, work: impl FnOnce() -> T) -> T {
-        let _turn = self.steps.acquire().await;
-        tokio::task::block_in_place(work)
     }
 
     /// Every path of the console.

@@ -92,7 +92,7 @@ async fn bytes_of(
                 let schema = context.schemas.parsed(&found, &mut Budget::default());
                 schema.map(|schema| schema.encode_json(value, &mut bytes, &mut Budget::new(ENCODE_STEPS_MAX)))
             };
-            let encoded = console.compute(encode).await?;
+            let encoded = console.steps.compute(encode).await?;
             encoded.map_err(|error| {
                 invalid(format!("does not match version {} of {subject}: {error}", latest.version))
             })?;

@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use base64::Engine;
@@ -82,6 +83,8 @@ pub(super) struct Scan<'a> {
     pub(super) shown_bytes: usize,
     /// Bytes of the largest key or value that is kept whole, to be decoded.
     pub(super) encoded_bytes: usize,
+    /// Whether any scan of the request has taken a step.
+    pub(super) has_begun: &'a AtomicBool,
 }
 
 /// What was found in a partition.
@@ -287,11 +290,12 @@ impl Scan<'_> {
                 from: next,
                 to,
                 stops_full,
-                budget: Budget { deadline: budget.deadline.min(Instant::now() + STEP_TIME_MAX), ..*budget },
+                budget: *budget,
             };
             let mut unpacked = 0;
             // Batches may be large and compressed, so this runs on a blocking thread, and few at a time: each can take 64 MB of memory.
-            let reached = self.console.compute(|| step.take(bytes, aborted, sink, &mut unpacked)).await;
+            let work = || Some(step.begin(self.has_begun)?.take(bytes, aborted, sink, &mut unpacked));
+            let reached = self.console.steps.compute(work).await.unwrap_or(next);
             budget.bytes = budget.bytes.saturating_sub(unpacked);
             if reached <= next {
                 break;
@@ -349,6 +353,17 @@ struct Step<'a> {
 }
 
 impl Step<'_> {
+    /// The step has got its turn, and its own time counts from now. `None`: the time of the request has run out meanwhile. The first step
+    /// of a request runs even then, so that a page makes progress on a busy node.
+    fn begin(mut self, has_begun: &AtomicBool) -> Option<Self> {
+        let now = Instant::now();
+        if has_begun.swap(true, Ordering::Relaxed) && now >= self.budget.deadline {
+            return None;
+        }
+        self.budget.deadline = self.budget.deadline.min(now + STEP_TIME_MAX);
+        Some(self)
+    }
+
     /// Takes the records between two offsets out of batches; gives the first offset that was not looked at. It looks at the budget
     /// before each batch but the first, since a small batch can be large after decompression. `unpacked` counts those bytes.
     fn take(&self, bytes: Bytes, mut aborted: Aborted, sink: &mut Sink, unpacked: &mut usize) -> i64 {
@@ -545,6 +560,28 @@ mod tests {
         assert_eq!(take(BYTES_MAX, long), (3, 3, 3));
         assert_eq!(take(0, long), (1, 1, 1), "the bytes are used up");
         assert_eq!(take(BYTES_MAX, Duration::ZERO), (1, 1, 1), "the time is over");
+    }
+
+    #[test]
+    fn only_the_first_step_of_a_request_begins_after_its_deadline() {
+        let (filter, has_begun) = (Filter::default(), AtomicBool::new(false));
+        let begin = |time: Duration| {
+            let step = Step {
+                partition: 0,
+                committed: false,
+                filter: &filter,
+                shown_bytes: 1,
+                encoded_bytes: 1,
+                from: 0,
+                to: 9,
+                stops_full: false,
+                budget: Budget { deadline: Instant::now() + time, bytes: 1 },
+            };
+            step.begin(&has_begun).map(|step| step.budget.deadline)
+        };
+        assert!(begin(Duration::ZERO).is_some());
+        assert!(begin(Duration::ZERO).is_none());
+        assert!(begin(Duration::from_secs(1_000)).unwrap() <= Instant::now() + STEP_TIME_MAX);
     }
 
     #[test]

@@ -83,8 +83,11 @@ pub(super) async fn set_password(
             .map(|(mechanism, iterations)| credential(mechanism, *iterations, &password))
             .collect::<Option<_>>()
     };
-    let set =
-        console.compute(derive).await.ok_or_else(|| ApiError::plain(ErrorCode::UnacceptableCredential))?;
+    let set = console
+        .steps
+        .compute(derive)
+        .await
+        .ok_or_else(|| ApiError::plain(ErrorCode::UnacceptableCredential))?;
     let request = proto::AlterUserRequest { name: name.clone(), set, remove: Vec::new() };
     users::alter(&console.node, &caller.requester(), request).await?;
     Ok(Json(json!({ "name": name })))
