@@ -5,6 +5,7 @@ use std::sync::Arc;
 use ottla_api::context::BrokerContext;
 use ottla_api::telemetry::Push;
 use ottla_link::log_limit::LogLimit;
+use ottla_security::turns::Asker;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{PushTelemetryRequest, PushTelemetryResponse};
 
@@ -19,10 +20,11 @@ pub(super) fn handle(
 ) -> Answer {
     let context = Arc::clone(context);
     let attributes = attributes(client, &call);
+    let asker = Asker::from(&call);
     let now_ms = context.grant.clock().monotonic_ms();
     // Decompression takes a while: not in front of the other connections' requests.
     call.waiting(async move {
-        let turn = Arc::clone(&context.telemetry.turn).acquire_owned().await;
+        let turn = context.telemetry.turns.take(&asker).await;
         let pushed = tokio::task::spawn_blocking(move || {
             let _turn = turn;
             let push = Push {

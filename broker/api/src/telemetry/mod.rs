@@ -18,11 +18,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_metadata::image::MetadataImage;
+use ottla_security::turns::Turns;
 use ottla_wire::compression::{Codec, decompress};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::id::ShownId;
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
 use uuid::Uuid;
 
 use received::Series;
@@ -102,8 +102,8 @@ pub struct Push {
 pub struct Telemetry {
     /// `telemetry.max.bytes`.
     bytes_max: usize,
-    /// Only one push at a time is decoded, because it can take 100 MB of memory.
-    pub turn: Arc<Semaphore>,
+    /// Only one push at a time is decoded, because it can take 100 MB of memory. Users take turns.
+    pub turns: Turns,
     state: Mutex<State>,
 }
 
@@ -116,7 +116,7 @@ struct State {
 impl Telemetry {
     /// No client is known yet. `bytes_max`: the largest push.
     pub fn new(bytes_max: usize) -> Self {
-        Self { bytes_max, turn: Arc::new(Semaphore::new(1)), state: Mutex::default() }
+        Self { bytes_max, turns: Turns::default(), state: Mutex::default() }
     }
 
     /// Bytes of one push, at most.

@@ -152,3 +152,15 @@ fn no_more_clients_are_remembered_than_may_be() {
     }
     assert_eq!(telemetry.state.lock().instances.len(), CLIENTS_MAX);
 }
+
+#[tokio::test]
+async fn a_push_does_not_wait_for_all_pushes_of_another_user() {
+    let (telemetry, order) = (Telemetry::new(1), Mutex::new(Vec::new()));
+    let push = async |user: &'static str| {
+        let _turn = telemetry.turns.take(&ottla_security::turns::Asker::named(user)).await;
+        order.lock().push(user);
+        tokio::task::yield_now().await;
+    };
+    futures_util::future::join_all(["eve", "eve", "eve", "bob"].map(push)).await;
+    assert_eq!(*order.lock(), ["eve", "bob", "eve", "eve"]);
+}
