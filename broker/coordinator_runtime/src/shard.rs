@@ -99,7 +99,7 @@ pub trait Coordinator: Machine + Sized {
     /// When something is due, on the monotonic clock.
     fn next_deadline_ms(&self) -> Option<u64>;
 
-    /// Does what is due.
+    /// Does what is due, or a part of it. The shard releases its lock before it calls again for the rest.
     fn tick(&mut self, now: Now, effects: &mut Self::Effects);
 }
 

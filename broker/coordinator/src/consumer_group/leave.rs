@@ -8,7 +8,7 @@ use super::command::ConsumerHeartbeat;
 use super::heartbeat::{Decision, fenced_instance, left, unknown_instance};
 use super::state::{ConsumerGroup, ConsumerRecord, CurrentAssignment, LEAVE_STATIC_EPOCH, MemberMetadata};
 use super::update::{Context, member_tombstones};
-use super::view::metadata_hash;
+use super::view::UNKNOWN_HASH;
 use crate::refusal::Refusal;
 
 /// The time of the last assignment in an empty group: the next member that joins need not wait for the interval between two
@@ -46,7 +46,8 @@ pub(crate) fn decide(group: &ConsumerGroup, command: &ConsumerHeartbeat) -> Resu
     Ok(Decision { records: Vec::new(), reply: left(command), member_id: None, gone: Some(member_id.clone()) })
 }
 
-/// The records that remove members. The others share the partitions again.
+/// The records that remove members. The others share the partitions again. It takes no longer in a large group: see
+/// [`UNKNOWN_HASH`].
 pub(crate) fn remove(
     group: &ConsumerGroup,
     context: &Context<'_>,
@@ -61,27 +62,25 @@ pub(crate) fn remove(
     // How many of those who go name a topic or a pattern: many may go at once, and each may name many.
     let topics_lost = counted(left.iter().flat_map(|metadata| &metadata.topics));
     let patterns_lost = counted(left.iter().filter_map(|metadata| metadata.pattern()));
-    let is_lost = |lost: &BTreeMap<&Text, usize>, name: &Text, count: usize| {
-        lost.get(name).is_some_and(|lost| *lost >= count)
-    };
-    let mut names: BTreeSet<&Text> = group
-        .topic_counts()
-        .iter()
-        .filter(|(name, count)| !is_lost(&topics_lost, name, **count))
-        .map(|(name, _)| name)
-        .collect();
-    for (pattern, count) in group.regex_counts() {
-        let resolved = group.regexes().get(pattern);
-        if is_lost(&patterns_lost, pattern, *count) {
-            records.extend(resolved.map(|_| ConsumerRecord::Regex(pattern.clone(), None)));
-        } else {
-            names.extend(resolved.into_iter().flat_map(|resolved| &resolved.topics));
+    let mut keeps_hash = !context.look_at_topics
+        && topics_lost.into_iter().all(|(name, lost)| {
+            group.topic_counts().get(name) != Some(&lost) || context.topics.by_name(name).is_none()
+        });
+    for (pattern, lost) in patterns_lost {
+        if group.regex_counts().get(pattern) == Some(&lost) && group.regexes().contains_key(pattern) {
+            records.push(ConsumerRecord::Regex(pattern.clone(), None));
+            keeps_hash = false;
         }
     }
-    let hash = metadata_hash(names.into_iter(), context.topics);
+    let is_empty = left.len() == group.members().len();
+    let hash = match (is_empty, keeps_hash) {
+        (true, _) => 0,
+        (false, true) => group.metadata_hash,
+        (false, false) => UNKNOWN_HASH,
+    };
     let epoch = group.epoch.saturating_add(1);
     records.push(ConsumerRecord::Group(Some((epoch, hash))));
-    if left.len() == group.members().len() {
+    if is_empty {
         // There is nobody left to assign anything to.
         records.push(ConsumerRecord::TargetEpoch(Some((epoch, NEVER_ASSIGNED_MS))));
     }

@@ -16,7 +16,7 @@ use super::reconcile::Reconciliation;
 use super::state::{
     ConsumerGroup, ConsumerMember, ConsumerRecord, MemberMetadata, Partitions, ResolvedRegex,
 };
-use super::view::{TopicsView, metadata_hash};
+use super::view::{TopicsView, UNKNOWN_HASH, metadata_hash};
 use crate::memory::{self, Reserved};
 use crate::refusal::Refusal;
 
@@ -224,7 +224,8 @@ impl<'a> Draft<'a> {
 
     /// The group epoch, which grows if subscriptions, their topics or the assignor have changed.
     fn next_epoch(&mut self, assigns_anew: bool, metadata: &MemberMetadata) -> i32 {
-        let looks = assigns_anew || self.context.look_at_topics || !self.regexes.is_empty();
+        let is_unknown = self.group.metadata_hash == UNKNOWN_HASH;
+        let looks = assigns_anew || is_unknown || self.context.look_at_topics || !self.regexes.is_empty();
         if !looks && self.group.epoch > 0 {
             return self.group.epoch;
         }
@@ -243,7 +244,8 @@ impl<'a> Draft<'a> {
         if !assigns_anew && hash == self.group.metadata_hash && self.group.epoch > 0 {
             return self.group.epoch;
         }
-        let epoch = self.group.epoch.saturating_add(1);
+        let fills_in = is_unknown && !assigns_anew && self.group.epoch > self.group.target_epoch;
+        let epoch = if fills_in { self.group.epoch } else { self.group.epoch.saturating_add(1) };
         self.records.push(ConsumerRecord::Group(Some((epoch, hash))));
         epoch
     }

@@ -98,6 +98,11 @@ fn id_shard(id: Uuid) -> usize {
     usize::from(id.as_bytes()[15]) % SHARDS
 }
 
+/// Stands for the hash in an epoch that began because members left. The hash costs time for each name in the group, and thousands of
+/// members can time out together, under no quota. So the next heartbeat fills it in. That needs no new epoch, because this one has no
+/// target yet.
+pub(crate) const UNKNOWN_HASH: i64 = -1;
+
 /// A number that changes when a subscribed topic is created, deleted, created again or gets more partitions (KIP-1101): 64-bit
 /// FNV-1a over the names in order. Topics that do not exist do not count.
 pub(crate) fn metadata_hash<'a>(names: impl Iterator<Item = &'a Text>, topics: &TopicsView) -> i64 {

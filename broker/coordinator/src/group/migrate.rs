@@ -171,9 +171,9 @@ fn upgraded_member(
 /// Whether the group is one of the classic protocol again once these are gone.
 pub(super) fn downgrades(group: &ConsumerGroup, config: &GroupConfig, gone: &BTreeSet<Text>) -> bool {
     let members = group.members();
-    let left = members.keys().filter(|member_id| !gone.contains(*member_id)).count();
-    let classic_gone = gone.iter().filter_map(|member_id| members.get(member_id));
-    let classic_gone = classic_gone.filter(|member| member.is_classic()).count();
+    let gone = gone.iter().filter_map(|member_id| members.get(member_id));
+    let left = members.len() - gone.clone().count();
+    let classic_gone = gone.filter(|member| member.is_classic()).count();
     config.consumer.migration_policy.downgrades()
         && left > 0
         && left <= config.group_size_max

@@ -10,7 +10,8 @@
 //! 4. When a batch is committed, `apply` its records with their offsets and call [`GroupCoordinator::committed`]. If it failed,
 //!    call [`GroupCoordinator::failed`]. Both return the replies that waited for the append. If neither happens for too long,
 //!    [`GroupCoordinator::timed_out`] answers the clients, and the append stays pending.
-//! 5. Set a timer for [`GroupCoordinator::next_deadline_ms`], then call [`GroupCoordinator::tick`].
+//! 5. Set a timer for [`GroupCoordinator::next_deadline_ms`], then call [`GroupCoordinator::tick`]. If the next deadline has passed too,
+//!    let waiting requests in before you call it again.
 //! 6. To limit the memory that members need, add up [`Effects::memory`] and say with [`GroupCoordinator::set_memory_left`] how much
 //!    more there is. For committed offsets, use [`Effects::offsets_memory`] and [`GroupCoordinator::set_offsets_bytes_left`].
 //! 7. When this node no longer leads, call [`GroupCoordinator::resign`].
@@ -116,6 +117,9 @@ use turn::{Shared, Turn};
 
 /// Where a record of the group's log stands that is applied before its offset is known. Only offset commits carry one.
 const NO_RECORD_OFFSET: i64 = -1;
+
+/// Timers that one call handles. All members of all groups can time out together, and requests wait while a call runs.
+const TIMERS_PER_TICK_MAX: usize = 100;
 
 /// The coordinator of the groups of one partition of the offsets topic.
 #[derive(Debug)]
@@ -254,6 +258,7 @@ impl GroupCoordinator {
             effects.replies.push((token, command.refusal(ErrorCode::NotCoordinator)));
             return;
         }
+        let was_due = self.is_due(now);
         let id = command.group_id().clone();
         if let Some(reply) = requests::invalid(&command, &self.shared.config, self.shared.topics_known) {
             effects.replies.push((token, reply));
@@ -268,8 +273,19 @@ impl GroupCoordinator {
                 requests::handle(group, durable, turn, token, command);
             });
         }
-        // A delay of zero ends in the step that began it.
-        self.tick(now, effects);
+        self.end_zero_delays(now, was_due, effects);
+    }
+
+    fn is_due(&self, now: Now) -> bool {
+        self.next_deadline_ms().is_some_and(|at_ms| at_ms <= now.monotonic_ms)
+    }
+
+    /// A delay of zero ends in the step that began it. But if timers were due before the step, all wait for the caller's tick. Otherwise
+    /// the commit of one timer's records would fire the next timers, and a caller that commits at once would never get a break.
+    fn end_zero_delays(&mut self, now: Now, was_due: bool, effects: &mut Effects) {
+        if !was_due {
+            self.tick(now, effects);
+        }
     }
 
     /// When something may be due, on the monotonic clock. Possibly earlier than anything is.
@@ -277,9 +293,11 @@ impl GroupCoordinator {
         self.shared.timers.next_ms()
     }
 
-    /// Does what has become due: silent members, ends of rebalances.
+    /// Does what has become due: silent members, ends of rebalances. If that is much, it does only the oldest part, and
+    /// [`Self::next_deadline_ms`] stays in the past. A request that comes before the rest counts as in time.
     pub fn tick(&mut self, now: Now, effects: &mut Effects) {
-        while let Some(key) = self.shared.timers.pop(now.monotonic_ms) {
+        for _ in 0..TIMERS_PER_TICK_MAX {
+            let Some(key) = self.shared.timers.pop(now.monotonic_ms) else { break };
             self.with_group(now, effects, &key.group, |group, _, turn| group.kind.timer_up(turn, &key.kind));
         }
     }
@@ -337,6 +355,7 @@ impl GroupCoordinator {
 
     fn settle(&mut self, now: Now, ticket: Ticket, error: Option<ErrorCode>, effects: &mut Effects) {
         let Some(mut pending) = self.shared.appends.remove(ticket) else { return };
+        let was_due = self.is_due(now);
         if let Some(error) = error
             && !pending.ahead.is_empty()
         {
@@ -360,7 +379,7 @@ impl GroupCoordinator {
         self.drop_if_gone(now, &pending.group, effects);
         self.weigh(&pending.group, effects);
         self.check(&pending.group);
-        self.tick(now, effects);
+        self.end_zero_delays(now, was_due, effects);
     }
 
     /// The group is what the log has and what is still on its way. Records that are in the log, but were not committed

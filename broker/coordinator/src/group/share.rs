@@ -1,7 +1,7 @@
 //! Share groups (KIP-932) in the state machine: appends, timers and replies. [`crate::share_group`] makes the decisions. Like a
 //! consumer group, a share group is ahead of the log (see `consumer.rs`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use ottla_wire::encode::EncodeError;
 use ottla_wire::error_code::ErrorCode;
@@ -136,8 +136,7 @@ impl LiveShare {
         if !self.timers.take_if_due(turn, timer) {
             return;
         }
-        let decided =
-            heartbeat::remove(&self.group, &self.context(turn), &BTreeSet::from([member_id.clone()]));
+        let decided = heartbeat::remove(&self.group, &self.context(turn), member_id);
         // The names are in the log already.
         let Ok(records) = records::encode_all(&turn.group_id, &decided) else { return };
         for record in decided {

@@ -11,7 +11,7 @@ use super::command::{ShareGroupConfig, ShareHeartbeat, ShareHeartbeatReply, Shar
 use super::offsets;
 use super::state::{ShareCurrent, ShareGroup, ShareMember, ShareMetadata, ShareRecord};
 use crate::consumer_group::{
-    JOIN_EPOCH, LEAVE_EPOCH, NEVER_ASSIGNED_MS, Partitions, Refusal, TopicsView, metadata_hash,
+    JOIN_EPOCH, LEAVE_EPOCH, NEVER_ASSIGNED_MS, Partitions, Refusal, TopicsView, UNKNOWN_HASH, metadata_hash,
 };
 use crate::limits::{MEMBER_TEXTS_BYTES_MAX, MEMBERS_PER_GROUP_MAX};
 use crate::memory::{self, Reserved};
@@ -97,7 +97,7 @@ pub(crate) fn decide(
             return Err(Refusal::unknown_member(&command.member_id));
         }
         let reply = reply_of(&command.member_id, LEAVE_EPOCH, 0);
-        let records = remove(group, context, &BTreeSet::from([command.member_id.clone()]));
+        let records = remove(group, context, &command.member_id);
         return Ok(Decision { records, reply, member_id: None, waits_for_memory: false });
     }
     check_member(group, context, command, found)?;
@@ -157,7 +157,10 @@ pub(crate) fn decide(
     let readable = offsets::readable(&after, context.topics);
     let pending = readable != targeted(&after);
     if subscribes_anew || hash != after.metadata_hash || (pending && after.epoch == after.target_epoch) {
-        record(ShareRecord::Group(Some((after.epoch + 1, hash))), &mut after, &mut records);
+        let fills_in =
+            after.metadata_hash == UNKNOWN_HASH && !subscribes_anew && after.epoch > after.target_epoch;
+        let epoch = if fills_in { after.epoch } else { after.epoch + 1 };
+        record(ShareRecord::Group(Some((epoch, hash))), &mut after, &mut records);
     }
     if after.epoch > after.target_epoch && interval_is_over(&after, context) {
         let wanted = readable.values().map(BTreeSet::len).sum();
@@ -311,27 +314,28 @@ fn new_target(group: &ShareGroup, context: &ShareContext<'_>, readable: &Partiti
     records
 }
 
-/// The records that remove members. The others share the partitions again with their next heartbeats.
-pub(crate) fn remove(
-    group: &ShareGroup,
-    context: &ShareContext<'_>,
-    gone: &BTreeSet<Text>,
-) -> Vec<ShareRecord> {
-    let mut records = Vec::new();
-    let mut after = group.clone();
-    for member_id in gone.iter().filter(|member_id| group.members().contains_key(*member_id)) {
-        records.push(ShareRecord::Current(member_id.clone(), None));
-        records.push(ShareRecord::Target(member_id.clone(), None));
-        records.push(ShareRecord::Member(member_id.clone(), None));
-        after.apply(ShareRecord::Member(member_id.clone(), None));
-    }
-    if !records.is_empty() {
-        let hash = metadata_hash(names(&after).into_iter(), context.topics);
-        let epoch = group.epoch + 1;
-        records.push(ShareRecord::Group(Some((epoch, hash))));
-        if after.members().is_empty() {
-            records.push(ShareRecord::TargetEpoch(Some((epoch, NEVER_ASSIGNED_MS))));
+/// The records that remove a member. The others share the partitions again with their next heartbeats. It takes no longer in a large
+/// group: see [`UNKNOWN_HASH`].
+pub(crate) fn remove(group: &ShareGroup, context: &ShareContext<'_>, member_id: &Text) -> Vec<ShareRecord> {
+    let Some(member) = group.members().get(member_id) else { return Vec::new() };
+    let other = group.members().iter().find(|(id, _)| *id != member_id).map(|(_, other)| other);
+    let hash = match other {
+        None => 0,
+        // Usually all members have the same topics.
+        Some(other) if !context.look_at_topics && member.metadata.topics == other.metadata.topics => {
+            group.metadata_hash
         }
+        Some(_) => UNKNOWN_HASH,
+    };
+    let epoch = group.epoch + 1;
+    let mut records = vec![
+        ShareRecord::Current(member_id.clone(), None),
+        ShareRecord::Target(member_id.clone(), None),
+        ShareRecord::Member(member_id.clone(), None),
+        ShareRecord::Group(Some((epoch, hash))),
+    ];
+    if other.is_none() {
+        records.push(ShareRecord::TargetEpoch(Some((epoch, NEVER_ASSIGNED_MS))));
     }
     records
 }

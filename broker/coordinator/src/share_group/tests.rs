@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use super::*;
 use crate::consumer_group::{
-    ConsumerHeartbeat, GroupOverrides, Partitions, PatternMatches, TopicView, TopicsView,
+    ConsumerHeartbeat, GroupOverrides, Partitions, PatternMatches, TopicView, TopicsView, UNKNOWN_HASH,
 };
 use crate::group::{
     Command, DeleteGroup, Effects, GroupConfig, GroupCoordinator, GroupFilter, Join, Now, OffsetCommit,
@@ -106,9 +106,11 @@ impl World {
     fn tick(&mut self, ms: u64) {
         self.now.monotonic_ms += ms;
         self.now.wall_ms += i64::try_from(ms).unwrap();
-        let mut effects = Effects::default();
-        self.machine.tick(self.now, &mut effects);
-        self.settle(effects);
+        while self.machine.next_deadline_ms().is_some_and(|at_ms| at_ms <= self.now.monotonic_ms) {
+            let mut effects = Effects::default();
+            self.machine.tick(self.now, &mut effects);
+            self.settle(effects);
+        }
     }
 
     /// Another leader that has read the log.
@@ -216,6 +218,28 @@ fn members_leave_or_fall_silent_and_the_others_take_over() {
         (listed[0].group_type, listed[0].state, &*listed[0].protocol_type),
         ("share", "Empty", "share")
     );
+}
+
+#[test]
+fn a_timeout_leaves_the_hash_to_the_next_heartbeat_which_needs_no_epoch_for_it() {
+    let logged = |world: &World| {
+        let group = world.machine.durable().group("g").unwrap().share.as_ref().unwrap();
+        (group.epoch, group.metadata_hash)
+    };
+    for (names, is_same) in [(&["t"][..], true), (&["t", "u"][..], false)] {
+        let mut world = World::new();
+        let member_epoch = world.joined("a");
+        world.beat("b", 0, Some(names));
+        world.tick(44_000);
+        let member_epoch = world.beat("a", member_epoch, None).member_epoch;
+        let (epoch, hash) = logged(&world);
+        world.tick(2_000);
+        assert_eq!(logged(&world), (epoch + 1, if is_same { hash } else { UNKNOWN_HASH }));
+        let reply = world.beat("a", member_epoch, None);
+        assert_eq!((reply.member_epoch, reply.assignment), (epoch + 1, Some(partitions(TOPIC, 0..2))));
+        assert_eq!(logged(&world), (epoch + 1, hash));
+        world.fail_over();
+    }
 }
 
 /// Share groups stay until somebody deletes them, as in Kafka: what they have of partitions must not be free.

@@ -6,6 +6,7 @@ mod migration;
 mod mixed;
 mod moving;
 mod schedule;
+mod timeouts;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -164,7 +164,7 @@ impl Harness {
             self.now.wall_ms += i64::try_from(next_ms - self.now.monotonic_ms).unwrap();
             self.now.monotonic_ms = next_ms;
             self.effects(GroupCoordinator::tick);
-            if next_ms == until_ms {
+            if next_ms == until_ms && !self.machine.is_due(self.now) {
                 return;
             }
         }
