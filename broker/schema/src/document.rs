@@ -8,10 +8,16 @@ use std::fmt::{self, Display, Write};
 use indexmap::IndexMap;
 use serde_json::Value;
 
-use crate::SchemaError;
+use crate::budget::BYTES_PER_STEP;
+use crate::{Budget, SchemaError};
 
 /// How deeply arrays and objects may nest. This bounds every recursion over a document.
 pub(crate) const MAX_DEPTH: usize = 256;
+
+/// The memory of an object with its smallest hash table, without its members.
+const STEPS_PER_OBJECT: usize = 5;
+/// The memory of a member, without its value and the text of its key.
+const STEPS_PER_MEMBER: usize = 2;
 
 /// The members of an object in the order given. Of two with one key, the last value takes the first place.
 pub(crate) type Members = IndexMap<String, Document>;
@@ -35,8 +41,9 @@ pub(crate) enum Comments {
 }
 
 impl Document {
-    pub(crate) fn parse(text: &str, comments: Comments) -> Result<Self, SchemaError> {
-        let mut reader = Reader { rest: text, text_bytes: text.len(), comments };
+    /// Pays for the memory as it grows: small objects take over 40 times as much as their text.
+    pub(crate) fn parse(text: &str, comments: Comments, budget: &mut Budget) -> Result<Self, SchemaError> {
+        let mut reader = Reader { rest: text, text_bytes: text.len(), comments, budget };
         let document = reader.value(0)?;
         reader.skip_space();
         if reader.rest.is_empty() { Ok(document) } else { Err(reader.expected("the end of the text")) }
@@ -90,6 +97,27 @@ impl Document {
         }
     }
 
+    /// The memory of this value and of everything in it, which is the price of a copy.
+    pub(crate) fn steps(&self) -> usize {
+        let inner = match self {
+            Self::Array(items) => items.iter().map(Self::steps).sum(),
+            Self::Object(members) => {
+                members.iter().map(|(key, value)| member_steps(key) + value.steps()).sum()
+            }
+            _ => 0,
+        };
+        self.own_steps() + inner
+    }
+
+    /// Its memory without its items or members.
+    fn own_steps(&self) -> usize {
+        match self {
+            Self::Number(text) | Self::String(text) => 1 + text.len().div_ceil(BYTES_PER_STEP),
+            Self::Object(_) => STEPS_PER_OBJECT,
+            Self::Null | Self::Boolean(_) | Self::Array(_) => 1,
+        }
+    }
+
     /// How deeply its arrays and objects nest.
     pub(crate) fn depth(&self) -> usize {
         match self {
@@ -118,6 +146,11 @@ impl Document {
         });
         self
     }
+}
+
+/// The memory of a member without its value.
+pub(crate) fn member_steps(key: &str) -> usize {
+    STEPS_PER_MEMBER + key.len().div_ceil(BYTES_PER_STEP)
 }
 
 /// Java sorts strings by their UTF-16 units.
@@ -186,6 +219,7 @@ struct Reader<'a> {
     rest: &'a str,
     text_bytes: usize,
     comments: Comments,
+    budget: &'a mut Budget,
 }
 
 impl Reader<'_> {
@@ -219,13 +253,15 @@ impl Reader<'_> {
 
     fn value(&mut self, depth: usize) -> Result<Document, SchemaError> {
         self.skip_space();
-        match self.rest.chars().next() {
+        let document = match self.rest.chars().next() {
             Some('[' | '{') if depth == MAX_DEPTH => Err(too_deep()),
             Some('[') => self.array(depth + 1),
             Some('{') => self.object(depth + 1),
             Some('"') => self.string().map(Document::String),
             _ => self.word(),
-        }
+        }?;
+        self.budget.spend(document.own_steps())?;
+        Ok(document)
     }
 
     fn array(&mut self, depth: usize) -> Result<Document, SchemaError> {
@@ -253,8 +289,10 @@ impl Reader<'_> {
             if !self.take(':') {
                 return Err(self.expected("':'"));
             }
+            self.budget.spend(member_steps(&key))?;
             members.insert(key, self.value(depth)?);
         }
+        members.shrink_to_fit();
         Ok(Document::Object(members))
     }
 
@@ -287,7 +325,7 @@ mod tests {
     use super::*;
 
     fn parse(text: &str) -> Result<Document, SchemaError> {
-        Document::parse(text, Comments::Refused)
+        Document::parse(text, Comments::Refused, &mut Budget::default())
     }
 
     #[test]
@@ -321,9 +359,19 @@ mod tests {
     #[test]
     fn comments_are_white_space_only_where_allowed() {
         let text = "/* a */ [1, // b\n 2] // c";
-        assert_eq!(Document::parse(text, Comments::Allowed), parse("[1,2]"));
+        assert_eq!(Document::parse(text, Comments::Allowed, &mut Budget::default()), parse("[1,2]"));
         assert!(parse(text).is_err());
-        assert!(Document::parse("1 /* open", Comments::Allowed).is_err());
+        assert!(Document::parse("1 /* open", Comments::Allowed, &mut Budget::default()).is_err());
+    }
+
+    #[test]
+    fn a_document_pays_for_its_memory_and_has_no_spare_room() {
+        let text = r#"{"a":[1,"two",null,{"":{}}]}"#;
+        let document = parse(text).unwrap();
+        assert_eq!(document.as_object().unwrap().capacity(), 1);
+        let within = |steps: usize| Document::parse(text, Comments::Refused, &mut Budget::new(steps as u64));
+        assert!(within(document.steps()).is_ok());
+        assert!(matches!(within(document.steps() - 1), Err(SchemaError::TooComplex(_))));
     }
 
     #[test]

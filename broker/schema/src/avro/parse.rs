@@ -6,7 +6,7 @@ use super::model::{
     Branches, Field, FieldDefault, Fields, Kind, Name, Named, Properties, Type, TypeId, Types,
 };
 use super::numbers;
-use crate::document::{Comments, Document};
+use crate::document::{Comments, Document, member_steps};
 use crate::error::excerpt;
 use crate::{Budget, Import, SchemaError};
 
@@ -21,7 +21,7 @@ const FIELD_ATTRIBUTES: [&str; 6] = ["name", "type", "doc", "default", "order", 
 
 pub(super) fn parse(text: &str, imports: &[Import], budget: &mut Budget) -> Result<Types, SchemaError> {
     let read = |text: &str| {
-        let mut document = Document::parse(text, Comments::Allowed)?;
+        let mut document = Document::parse(text, Comments::Allowed, budget)?;
         document.change_all(numbers::reprint);
         Ok(document)
     };
@@ -90,7 +90,8 @@ impl<'a> Parser<'a> {
             }
             (name, _) => return self.reference(name, namespace),
         };
-        Ok(self.types.add(Type { kind, named: None, properties: properties(document, &TYPE_ATTRIBUTES) }))
+        let properties = properties(document, &TYPE_ATTRIBUTES, self.budget)?;
+        Ok(self.types.add(Type { kind, named: None, properties }))
     }
 
     fn name(&mut self, written: &str, namespace: &str) -> Result<Name, SchemaError> {
@@ -172,7 +173,7 @@ impl<'a> Parser<'a> {
                 return Err(invalid("type", named.name.full(), "is defined twice: refer to it by its name"));
             }
         }
-        let mut properties = properties(document, &TYPE_ATTRIBUTES);
+        let mut properties = properties(document, &TYPE_ATTRIBUTES, self.budget)?;
         let kind = match keyword {
             "fixed" => fixed(document)?,
             "enum" => {
@@ -221,10 +222,11 @@ impl<'a> Parser<'a> {
                 doc: document.text_of("doc").map(str::to_owned),
                 default: document
                     .get("default")
-                    .map(|given| Box::new(field_default(given, &self.types[type_id].kind))),
+                    .map(|given| field_default(given, &self.types[type_id].kind, self.budget).map(Box::new))
+                    .transpose()?,
                 order: order(document)?,
                 aliases: aliases(document)?.into_iter().map(str::to_owned).collect(),
-                properties: properties(document, &FIELD_ATTRIBUTES),
+                properties: properties(document, &FIELD_ATTRIBUTES, self.budget)?,
             };
             if fields.insert(name.to_owned(), field).is_some() {
                 return Err(invalid("field", name, "appears twice in a record"));
@@ -245,11 +247,18 @@ fn define_the_same(earlier: &Document, later: &Document) -> bool {
         && later.iter().all(|(key, value)| IGNORED.contains(&key.as_str()) || earlier.get(key) == Some(value))
 }
 
-fn properties(document: &Document, attributes: &[&str]) -> Properties {
+fn properties(
+    document: &Document,
+    attributes: &[&str],
+    budget: &mut Budget,
+) -> Result<Properties, SchemaError> {
     let members = document.as_object().into_iter().flatten();
     members
         .filter(|(key, _)| !attributes.contains(&key.as_str()))
-        .map(|(key, value)| (key.clone(), value.clone()))
+        .map(|(key, value)| {
+            budget.spend(member_steps(key) + value.steps())?;
+            Ok((key.clone(), value.clone()))
+        })
         .collect()
 }
 
@@ -268,13 +277,15 @@ fn order(field: &Document) -> Result<Option<&'static str>, SchemaError> {
     }
 }
 
-fn field_default(given: &Document, kind: &Kind) -> FieldDefault {
+fn field_default(given: &Document, kind: &Kind, budget: &mut Budget) -> Result<FieldDefault, SchemaError> {
+    // It is kept twice: as a value and as it is printed.
+    budget.spend(2 * given.steps())?;
     let quoted_number = match (kind, given) {
         (Kind::Float | Kind::Double, Document::String(text)) => text.trim().parse::<f64>().ok(),
         _ => None,
     };
     let printed = quoted_number.map_or_else(|| given.clone(), numbers::fraction);
-    FieldDefault { value: printed.to_value(), printed }
+    Ok(FieldDefault { value: printed.to_value(), printed })
 }
 
 fn fixed(document: &Document) -> Result<Kind, SchemaError> {

@@ -31,13 +31,17 @@ pub(crate) struct JsonSchema {
 
 impl JsonSchema {
     pub(crate) fn parse(text: &str, imports: &[Import], budget: &mut Budget) -> Result<Self, SchemaError> {
-        let document = Document::parse(text, Comments::Refused)?;
+        // The documents are not kept, and the price of the text covers the time to read them. So they share
+        // a limit of their own, and add nothing to the weight of the schema.
+        let mut room = Budget::default();
+        let mut read = |text: &str| Document::parse(text, Comments::Refused, &mut room);
+        let document = read(text)?;
         if !matches!(document, Document::Object(_) | Document::Boolean(_)) {
             return Err(SchemaError::Invalid("a JSON schema must be an object, true or false".into()));
         }
         let imports = imports
             .iter()
-            .map(|import| Ok((import.name.as_str(), Document::parse(&import.text, Comments::Refused)?)))
+            .map(|import| Ok((import.name.as_str(), read(&import.text)?)))
             .collect::<Result<Vec<_>, SchemaError>>()?;
         let properties = document.get("properties").and_then(Document::as_object);
         Ok(Self {
@@ -62,7 +66,7 @@ impl JsonSchema {
 
     pub(crate) fn normalized_text(&self) -> String {
         // The document takes many times the memory of its text, so it is read again and not kept.
-        Document::parse(&self.canonical_text, Comments::Refused)
+        Document::parse(&self.canonical_text, Comments::Refused, &mut Budget::default())
             .map_or_else(|_| self.canonical_text(), |document| document.sorted().to_string())
     }
 

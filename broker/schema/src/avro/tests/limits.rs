@@ -86,3 +86,37 @@ fn guessing_branches_is_paid_for() {
     let value = (0..60).fold(json!(1), |inner, _| json!({"held": inner}));
     assert!(is_too_complex(twins.encode(&value, &mut Vec::new(), &mut Budget::new(100_000))));
 }
+
+#[test]
+fn every_copy_of_a_default_or_a_property_is_paid_for_and_weighed() {
+    let objects = 200;
+    let nested = (0..objects).fold(json!(0), |inner, _| with(json!({}), "", inner));
+    let field =
+        |key| json!([with(json!({"name": "f", "type": record("E", json!([]))}), key, nested.clone())]);
+    for (given, copies) in [
+        (record("R", field("default")), 3),
+        (record("R", field("note")), 2),
+        (with(record("R", json!([])), "note", nested.clone()), 2),
+        (with(json!({"type": "int"}), "note", nested.clone()), 2),
+    ] {
+        assert!(schema(&given).memory_bytes() > copies * objects * 200);
+        let text = given.to_string();
+        let mut budget = Budget::new(text.len() as u64 / 2);
+        assert!(is_too_complex(Schema::parse_within(SchemaType::Avro, &text, &[], &mut budget)));
+    }
+}
+
+#[test]
+fn ordinary_defaults_and_properties_cost_only_their_text() {
+    let date = json!({"type": "int", "connect.version": 1, "logicalType": "date"});
+    let fields = (0..100).flat_map(|number| {
+        [
+            json!({"name": format!("a{number}"), "type": ["null", date], "default": null}),
+            json!({"name": format!("b{number}"), "type": {"type": "map", "values": "int"}, "default": {}}),
+            json!({"name": format!("c{number}"), "type": "int", "default": 0, "field-id": number}),
+        ]
+    });
+    let text = record("R", fields.collect()).to_string();
+    let mut budget = Budget::new(1 + text.len() as u64 / 4);
+    assert!(Schema::parse_within(SchemaType::Avro, &text, &[], &mut budget).is_ok());
+}

@@ -80,3 +80,12 @@ fn decoded_values_are_paid_for_in_advance() {
     let bytes = json!(vec![0; 1000]).to_string().into_bytes();
     assert!(is_too_complex(schema(&json!(true)).decode(&bytes, &mut Budget::new(1000))));
 }
+
+#[test]
+fn a_schema_and_its_imports_share_one_limit_for_their_documents() {
+    let nested = format!("{}0{}", r#"{"":"#.repeat(100), "}".repeat(100));
+    let text = format!(r#"{{"default":[{}]}}"#, vec![nested; 1000].join(","));
+    let imports: Vec<_> =
+        (0..5).map(|number| Import { name: number.to_string(), text: text.as_str().into() }).collect();
+    assert!(is_too_complex(Schema::parse(SchemaType::Json, &text, &imports)));
+}
