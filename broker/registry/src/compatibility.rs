@@ -46,10 +46,9 @@ pub(crate) fn problems<'a>(
     } else {
         Policy::Strict
     };
-    let is_in_group = |version: &&Version| {
-        let group = config.compatibility_group.as_deref();
-        group.is_none_or(|name| version.entry.content.property(name) == content.property(name))
-    };
+    let group = config.compatibility_group.as_deref().map(|name| (name, content.property(name)));
+    let is_in_group =
+        |version: &&Version| group.is_none_or(|(name, value)| version.entry.content.property(name) == value);
     for Version { number, entry, .. } in earlier.filter(is_in_group).take(versions) {
         let old = registry.parse(entry, budget).map_err(|refusal| {
             Reason::InvalidSchema

@@ -16,6 +16,9 @@ use crate::subject::{GLOBAL, check_name, context_of, qualified, scopes, split};
 use crate::turn::{Decision, Turn};
 use crate::{Reason, Refusal, Registry, Right};
 
+/// The longest `compatibilityGroup`. A check for compatibility looks it up in every earlier version.
+const GROUP_BYTES_MAX: usize = 1_024;
+
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub(crate) enum Level {
@@ -198,6 +201,16 @@ pub(crate) fn set_config(turn: Turn<'_>, scope: &str) -> Result<Decision, Refusa
     }
     let config: Config = serde_json::from_value(fields).map_err(bad_body)?;
     config.rule_sets().try_for_each(RuleSet::check)?;
+    // Only a name that is given now counts, so that a stored one does not block other changes.
+    if given
+        .get("compatibilityGroup")
+        .and_then(Value::as_str)
+        .is_some_and(|name| name.len() > GROUP_BYTES_MAX)
+    {
+        return Err(Reason::Unprocessable.because(format!(
+            "compatibilityGroup is longer than {GROUP_BYTES_MAX} bytes: use a shorter name"
+        )));
+    }
     if let Some(alias) = given.get("alias").and_then(Value::as_str).filter(|alias| !alias.is_empty()) {
         check_name(alias)?;
         // Otherwise one could lead an administrator's delete to somebody else's subject.

@@ -383,6 +383,15 @@ fn settings_are_inherited_field_by_field() {
 }
 
 #[test]
+fn the_name_of_a_compatibility_group_is_short() {
+    let mut bench = Bench::new();
+    let group = |bytes| json!({"compatibilityGroup": "g".repeat(bytes)});
+    bench.send("PUT /config/a", group(1_024)).unwrap();
+    assert_eq!(bench.send("PUT /config/a", group(1_025)), Err(422));
+    assert_eq!(bench.ask("GET /config/a").unwrap()["compatibilityGroup"], "g".repeat(1_024));
+}
+
+#[test]
 fn modes_decide_who_chooses_ids_and_whether_anything_changes() {
     let mut bench = Bench::new();
     let imported =
