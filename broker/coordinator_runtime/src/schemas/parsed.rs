@@ -99,10 +99,11 @@ impl Cache {
         lent
     }
 
-    /// Counts more memory, for a new entry or for one that has grown. A full cache is emptied first.
+    /// Counts more memory, for a new entry or for one that has grown. If that does not fit, the cache is emptied first.
     fn add(&self, memory_bytes: usize, entry: Option<(u64, Arc<Schema>)>) {
         let mut entries = self.0.lock();
-        let evicted = (entries.memory_bytes > MEMORY_BYTES_MAX).then(|| std::mem::take(&mut *entries));
+        let evicted =
+            (entries.memory_bytes + memory_bytes > MEMORY_BYTES_MAX).then(|| std::mem::take(&mut *entries));
         entries.memory_bytes += memory_bytes;
         entries.by_serial.extend(entry);
         // Freeing takes a while, and producers wait for this lock.
@@ -125,6 +126,7 @@ mod tests {
         let cache = Cache::default();
         for serial in 0..13 {
             cache.keep(serial, Schema::parse(SchemaType::Avro, &text, &[]).unwrap());
+            assert!(cache.0.lock().memory_bytes <= MEMORY_BYTES_MAX);
         }
         assert!(cache.get(0).is_none() && cache.get(12).is_some());
     }
