@@ -132,7 +132,7 @@ fn a_collision_is_found_however_many_names_come_before_it() {
 fn the_settings_that_one_creation_has_checked_are_limited() {
     let policy =
         |number: usize, items: &str| with_config(&format!("t{number}"), "cleanup.policy", Some(items));
-    let long = ["delete"; 4_000].join(",");
+    let long = "delete,".repeat(4_000) + "delete";
     let (answers, _) = create(&three(), (0..400).map(|number| policy(number, &long)).collect());
     assert_eq!((answers[0].error_code, code(answers[399].error_code)), (0, ErrorCode::PolicyViolation));
     assert_eq!(refusal(&three(), policy(0, &format!("compact,{long},wrong"))), ErrorCode::InvalidConfig);
