@@ -48,6 +48,7 @@ use super::principal::Principal;
 use super::properties::{ListenerProperties, Properties, merged_some};
 use super::protocol::SecurityProtocol;
 use super::publish::{Publisher, token_secret};
+use super::recipient::Recipient;
 use super::sasl::server::{Authenticator, Session, Step};
 use super::{SecurityError, authority, handshakes, lasting, tls};
 use crate::entrance::Port;
@@ -344,7 +345,7 @@ async fn authenticate(
     let mut authenticator = Authenticator::new(settings, shared.listener.credentials.clone());
     let mut length = i32::from_be_bytes(beginning);
     loop {
-        let frame = read_frame(stream, length, bytes_max).await?;
+        let frame = read_frame(stream, address, length, bytes_max).await?;
         match authenticator.step(frame, Clock::wall_ms()) {
             Step::PassOn(_) => {
                 return Err(io::Error::other("the client sent a request before authenticating with SASL"));
@@ -366,20 +367,27 @@ async fn authenticate(
     }
 }
 
-async fn read_frame(stream: &mut Box<dyn PeerStream>, length: i32, bytes_max: usize) -> io::Result<Bytes> {
+async fn read_frame(
+    stream: &mut Box<dyn PeerStream>,
+    address: SocketAddr,
+    length: i32,
+    bytes_max: usize,
+) -> io::Result<Bytes> {
     let length = usize::try_from(length).ok().filter(|length| *length <= bytes_max);
     // HTTP/2 begins with bytes that would be an impossible length for an authentication request.
     let length =
         length.ok_or_else(|| io::Error::other("the client did not start with SASL authentication"))?;
     let memory = Memory::of_strangers();
-    let charge = memory.charge(length);
-    if charge.is_some() && memory.is_full() {
-        return Err(io::Error::other(
-            "too many clients are authenticating with large requests at the same time",
-        ));
+    let (charge, close) = (memory.charge(length), CancellationToken::new());
+    let stranger = Recipient::stranger(address.ip(), close.clone());
+    let too_many =
+        || io::Error::other("too many clients are authenticating with large requests at the same time");
+    if charge.is_some() && memory.is_full() && !stranger.has_little() {
+        return Err(too_many());
     }
+    let _holding = charge.is_some().then(|| stranger.hold_large_buffer(length));
     let mut frame = vec![0; length];
-    stream.read_exact(&mut frame).await?;
+    close.run_until_cancelled(stream.read_exact(&mut frame)).await.ok_or_else(too_many)??;
     Ok(frame.into())
 }
 

@@ -87,6 +87,11 @@ impl Recipient {
         Self { memory, client: Asker::new(user, address).by_network(), close }
     }
 
+    /// A connection that has not signed in yet. It uses the memory of strangers, of which one address cannot take all.
+    pub fn stranger(address: IpAddr, close: CancellationToken) -> Self {
+        Self { memory: Memory::of_strangers(), client: Asker::stranger(address), close }
+    }
+
     /// Whether a request of this API has to wait until the client has read earlier answers.
     pub fn must_wait(&self, api: i16) -> bool {
         self.memory.is_full() && self.memory.ledger.lock().counts.contains_key(&(self.client.clone(), api))

@@ -137,7 +137,10 @@ pub(crate) async fn serve(
     let authentication = Authentication::new(&context.security, peer.ip(), certificate_ends_at_ms);
     let recipient = Arc::new(Recipient::new(context.memory, &client.principal, peer.ip(), stopping.clone()));
     let reader = match authentication.frame_bytes_max() {
-        Some(frame_bytes_max) => FrameReader::of_stranger(frame_bytes_max),
+        Some(frame_bytes_max) => FrameReader::of_stranger(
+            frame_bytes_max,
+            Arc::new(Recipient::stranger(peer.ip(), stopping.clone())),
+        ),
         None => FrameReader::new(context.frame_bytes_max, context.memory, Arc::clone(&recipient)),
     };
     let mut connection = Connection {

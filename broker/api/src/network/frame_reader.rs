@@ -60,8 +60,7 @@ pub(crate) struct FrameReader {
     memory: &'static Memory,
     /// Of a buffer that has more than twice the trusted size.
     charge: Option<Charge>,
-    /// `None`: the client has not signed in, so its trusted size is less than [`BUFFER_BYTES_FREE`].
-    recipient: Option<Arc<Recipient>>,
+    recipient: Arc<Recipient>,
     /// Of a buffer that is larger than [`BUFFER_BYTES_FREE`].
     holding: Option<Holding>,
     /// Since when there is no memory for the rest of a frame.
@@ -71,13 +70,12 @@ pub(crate) struct FrameReader {
 
 impl FrameReader {
     pub(crate) fn new(frame_bytes_max: usize, memory: &'static Memory, recipient: Arc<Recipient>) -> Self {
-        let mut reader = Self::of_stranger(frame_bytes_max);
-        reader.trust(frame_bytes_max, memory, recipient);
-        reader
+        Self { memory, trusted_bytes: READ_BYTES_TRUSTED, ..Self::of_stranger(frame_bytes_max, recipient) }
     }
 
     /// Of a client that has to sign in: what it sends before that counts from a few bytes on, and apart from the memory of the others.
-    pub(crate) fn of_stranger(frame_bytes_max: usize) -> Self {
+    /// `recipient` is a [`Recipient::stranger`].
+    pub(crate) fn of_stranger(frame_bytes_max: usize, recipient: Arc<Recipient>) -> Self {
         Self {
             buffer: BytesMut::new(),
             buffer_bytes: 0,
@@ -86,7 +84,7 @@ impl FrameReader {
             last_frame_bytes: 0,
             memory: Memory::of_strangers(),
             charge: None,
-            recipient: None,
+            recipient,
             holding: None,
             waits_since: None,
             received_bytes: 0,
@@ -110,7 +108,7 @@ impl FrameReader {
         memory: &'static Memory,
         recipient: Arc<Recipient>,
     ) {
-        (self.frame_bytes_max, self.memory, self.recipient) = (frame_bytes_max, memory, Some(recipient));
+        (self.frame_bytes_max, self.memory, self.recipient) = (frame_bytes_max, memory, recipient);
         self.trusted_bytes = READ_BYTES_TRUSTED;
     }
 
@@ -147,19 +145,16 @@ impl FrameReader {
         (self.charge, self.holding) = (None, None);
         if self.buffer_bytes > 2 * self.trusted_bytes {
             self.charge = self.memory.charge(self.buffer_bytes);
-            self.holding =
-                self.recipient.as_ref().map(|recipient| recipient.hold_large_buffer(self.buffer_bytes));
+            self.holding = Some(self.recipient.hold_large_buffer(self.buffer_bytes));
         } else if self.buffer_bytes > BUFFER_BYTES_FREE {
-            self.holding = self.recipient.as_ref().map(|recipient| recipient.hold_buffer(self.buffer_bytes));
+            self.holding = Some(self.recipient.hold_buffer(self.buffer_bytes));
         }
     }
 
     /// A frame beyond what every connection may hold grows only while there is memory; who waits for too long gives back what it has.
     /// A client that has little goes on, or one user could block the large requests of all others by not completing its own.
     async fn await_memory(&mut self) -> Result<(), FrameError> {
-        while self.memory.is_full_of_requests()
-            && !self.recipient.as_ref().is_some_and(|client| client.has_little())
-        {
+        while self.memory.is_full_of_requests() && !self.recipient.has_little() {
             if self.waits_since.get_or_insert_with(Instant::now).elapsed() >= MEMORY_WAIT_MAX {
                 return Err(FrameError::NoMemory(self.buffer.len()));
             }
@@ -322,17 +317,25 @@ mod tests {
         ));
     }
 
-    /// Thousands of half logins would fill the memory otherwise.
+    /// Thousands of half logins would fill the memory otherwise. Those of one address do not hold up another.
     #[tokio::test]
     async fn what_comes_before_the_login_is_counted_apart() {
         let (mut near, mut far) = pair().await;
         let mut far = ReadSide::Plain(far.split().0);
         near.write_all(&500_000_i32.to_be_bytes()).await.unwrap();
         near.write_all(&vec![0; 100_000]).await.unwrap();
-        let mut reader = FrameReader::of_stranger(524_288);
+        let stranger = |host: u8| {
+            Recipient::stranger([10, 0, 0, host].into(), tokio_util::sync::CancellationToken::new())
+        };
+        let mut reader = FrameReader::of_stranger(524_288, Arc::new(stranger(1)));
+        // Another address has used up all of that memory.
+        let all = Memory::of_strangers().max();
+        let taken = (Memory::of_strangers().charge(all), stranger(2).hold_large_buffer(all));
         while reader.buffer.len() < 100_004 {
             reader.fill(&mut far).await.unwrap();
         }
+        assert!(!stranger(2).has_little());
+        drop(taken);
         assert!(reader.holds_memory() && Memory::of_strangers().held() >= 100_000);
         drop(reader);
         assert!(Memory::of_strangers().held() < 100_000);
