@@ -1,19 +1,17 @@
-//! Everything for administrators that is not the Kafka protocol.
+//! What administrators can do without the Kafka protocol, and who may do it.
 //!
 //! | module | contents |
 //! |---|---|
-//! | `operations` | what administrators can do, as plain functions; the next two call them |
+//! | [`operations`] | what administrators can do, as plain functions; the gRPC services and `ottla-console` call them |
 //! | [`grpc`] | the gRPC services for the `ottla` command |
-//! | [`console`] | the web console and its JSON API |
-//! | [`http`] | the HTTP ports and their login; metrics and health checks |
+//! | [`http`] | the connections of the HTTP ports, and their login |
 //! | [`registry`] | the HTTP side of the schema registry |
-//! | `work_threads` | moves slow requests away from the threads that answer health checks |
+//! | [`work_threads`] | moves slow requests away from the threads that answer health checks |
 //!
-//! Start with `operations/mod.rs`. This crate uses `ottla-rest`, `ottla-api` and the crates below them.
+//! Start with `operations/mod.rs`. This crate uses `ottla-api` and the crates below it.
 
-pub mod console;
 pub mod grpc;
 pub mod http;
-mod operations;
+pub mod operations;
 pub mod registry;
-mod work_threads;
+pub mod work_threads;

@@ -8,7 +8,7 @@ use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 
 /// Answers a request on other threads than those of its connection. It ends with the connection.
-pub(crate) async fn on_work_threads(State(work): State<Handle>, request: Request, next: Next) -> Response {
+pub async fn on_work_threads(State(work): State<Handle>, request: Request, next: Next) -> Response {
     let answering = AbortOnDropHandle::new(work.spawn(next.run(request)));
     // A handler that panicked has said so.
     answering.await.unwrap_or_else(|_| StatusCode::INTERNAL_SERVER_ERROR.into_response())

@@ -10,11 +10,12 @@ use parking_lot::Mutex;
 pub const ROOT: &str = "root";
 
 /// Loggers by the names that events carry: crates of ours, and those below us that have something to say.
-const NAMES: [&str; 17] = [
+const NAMES: [&str; 18] = [
     "ottla",
     "ottla_admin",
     "ottla_api",
     "ottla_broker",
+    "ottla_console",
     "ottla_controller",
     "ottla_coordinator",
     "ottla_coordinator_runtime",

@@ -14,13 +14,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::Context;
-use ottla_admin::console::Console;
 use ottla_admin::grpc::{AdminService, node_gate};
-use ottla_admin::http;
 use ottla_api::quotas::Quotas;
 use ottla_broker::{Broker, StartError};
 use ottla_commands::failure::Failure;
 use ottla_commands::node_config::{Address, HttpAddress, NodeConfig};
+use ottla_console::Console;
 use ottla_controller::{Controller, ControllerOptions};
 use ottla_handlers::Dispatcher;
 use ottla_link::control_runtime::spawn_once;
@@ -345,7 +344,7 @@ impl Node {
         let security = https.filter(|_| is_tls);
         let (status, stop) = (Arc::clone(&shared.status), self.stop.clone());
         let work = tokio::runtime::Handle::current();
-        let serving = http::serve(listener, status, console, security, work, stop);
+        let serving = ottla_console::serve(listener, status, console, security, work, stop);
         let _control = shared.control.enter();
         self.tasks
             .push(own_thread::spawn("http", serving).context("cannot start the thread for the HTTP port")?);

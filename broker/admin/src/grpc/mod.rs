@@ -40,7 +40,8 @@ use crate::work_threads::on_work_threads;
 /// The admin plane of a node.
 #[derive(Clone)]
 pub struct AdminService {
-    pub(crate) node: Arc<Node>,
+    /// What the console shares with it.
+    pub node: Arc<Node>,
     overview: Arc<Overview>,
 }
 

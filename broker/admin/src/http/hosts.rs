@@ -14,7 +14,7 @@ use ottla_metadata::image::MetadataImage;
 use super::printable;
 
 /// More names for the HTTP ports, for example if there is a proxy.
-pub(crate) const HOSTS: &str = "ottla.http.hosts";
+pub const HOSTS: &str = "ottla.http.hosts";
 /// Properties that name hosts of the cluster: `NAME://host:port`, `id@host:port`, `host:port`.
 const ADDRESSES: [&str; 4] =
     ["advertised.listeners", "listeners", "controller.quorum.voters", "controller.quorum.bootstrap.servers"];
@@ -57,7 +57,7 @@ const OF_PROXIES: [&str; 6] =
     ["forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "x-real-ip"];
 
 /// Whether a request was made on this machine, or through a tunnel that ends here.
-pub(crate) fn is_local(from: IpAddr, uri: &Uri, headers: &HeaderMap) -> bool {
+pub fn is_local(from: IpAddr, uri: &Uri, headers: &HeaderMap) -> bool {
     let is_loopback = |host: &str| {
         host.eq_ignore_ascii_case("localhost")
             || host.parse::<IpAddr>().is_ok_and(|address| address.to_canonical().is_loopback())

@@ -43,7 +43,7 @@ pub struct HttpCaller {
 }
 
 /// Answers requests until `stop`, and returns when the open ones are answered. The log calls the port `name`.
-pub(super) async fn serve(
+pub async fn serve(
     name: &'static str,
     listener: TcpListener,
     security: Option<Arc<HttpSecurity>>,

@@ -17,6 +17,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use axum::http::{HeaderMap, Uri, header};
+use ottla_api::authorization::Access;
 use ottla_api::identity::Identity;
 use ottla_link::Clock;
 use ottla_link::control_runtime::aside;
@@ -27,23 +28,35 @@ use tokio::time::Instant;
 
 use super::guesses::{FAILURE_DELAY_MIN, Guesses};
 use super::{HttpCaller, hosts, passwords, printable};
-use crate::operations::Node;
+use crate::operations::{Node, Requester};
 
 /// The sender of a request.
 #[derive(Debug, Clone)]
-pub(crate) struct Caller {
-    pub(crate) principal: Principal,
-    pub(crate) address: SocketAddr,
+pub struct Caller {
+    /// ANONYMOUS, unless it has signed in.
+    pub principal: Principal,
+    /// Where its connection comes from.
+    pub address: SocketAddr,
     /// It has shown who it is.
-    pub(crate) is_known: bool,
+    pub is_known: bool,
     /// When a Kafka client with the same login would have to authenticate again; `None`: never.
-    pub(crate) ends_at: Option<Instant>,
+    pub ends_at: Option<Instant>,
 }
 
 impl Caller {
     /// Somebody who has shown nothing.
-    pub(crate) fn anonymous(address: SocketAddr) -> Self {
+    pub fn anonymous(address: SocketAddr) -> Self {
         Self { principal: Principal::anonymous(), address, is_known: false, ends_at: None }
+    }
+
+    /// Who it is to an operation.
+    pub fn requester(&self) -> Requester {
+        Requester { principal: self.principal.clone(), address: self.address.ip(), is_node: false }
+    }
+
+    /// Its rights, by the rules of this moment.
+    pub fn access(&self, node: &Node) -> Access {
+        node.rights.of(&self.requester())
     }
 
     fn known(principal: Principal, address: SocketAddr, lifetime_ms: Option<i64>) -> Self {
@@ -55,7 +68,7 @@ impl Caller {
 
 /// Why a caller does not get in. Each port reports it in its own format.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum LoginError {
+pub enum LoginError {
     /// The login is missing or wrong.
     Unauthenticated(&'static str),
     /// The login was not checked, and the caller can try again.
@@ -75,12 +88,13 @@ pub struct Login {
 }
 
 impl Login {
-    pub(crate) fn new(node: Arc<Node>) -> Arc<Self> {
+    /// Knows no users until [`Self::attach`].
+    pub fn new(node: Arc<Node>) -> Arc<Self> {
         Arc::new(Self { node, security: OnceLock::new(), guesses: Guesses::default() })
     }
 
     /// The node's broker has started: from now on there are users.
-    pub(crate) fn attach(&self, security: &Arc<NodeSecurity>) {
+    pub fn attach(&self, security: &Arc<NodeSecurity>) {
         // Nobody else sets it.
         drop(self.security.set(Arc::clone(security)));
     }
@@ -92,7 +106,7 @@ impl Login {
     }
 
     /// Whether a listener accepts passwords.
-    pub(crate) fn takes_passwords(&self) -> bool {
+    pub fn takes_passwords(&self) -> bool {
         self.sasl()
             .any(|sasl| sasl.mechanisms.iter().any(|(mechanism, _)| *mechanism != Mechanism::OauthBearer))
     }
@@ -103,7 +117,7 @@ impl Login {
     }
 
     /// Checks what a caller has shown. It is for the port to decide whether one who has shown nothing gets in.
-    pub(crate) async fn caller(&self, headers: &HeaderMap, from: &HttpCaller) -> Result<Caller, LoginError> {
+    pub async fn caller(&self, headers: &HeaderMap, from: &HttpCaller) -> Result<Caller, LoginError> {
         let of_connection = || match from.principal.clone() {
             // The connection ends when the certificate does.
             Some(principal) => Caller::known(principal, from.address, None),
@@ -127,7 +141,7 @@ impl Login {
     }
 
     /// Refuses a request without a login that is addressed to a name of somebody else (`hosts`).
-    pub(crate) fn check_host(&self, uri: &Uri, headers: &HeaderMap) -> Result<(), LoginError> {
+    pub fn check_host(&self, uri: &Uri, headers: &HeaderMap) -> Result<(), LoginError> {
         let is_ours = |host| hosts::is_ours(host, &self.node.properties, &self.node.image.current());
         match hosts::named(uri, headers).filter(|host| !is_ours(host)) {
             Some(host) => Err(LoginError::UnknownHost(cut(host).to_string())),
@@ -137,7 +151,7 @@ impl Login {
 
     /// The caller as a client of the brokers. They give it the ACLs for `User:*` too, so without a login it gets an identity only if it
     /// could connect to every Kafka listener anyway.
-    pub(crate) fn identity(&self, caller: &Caller) -> Result<Identity, LoginError> {
+    pub fn identity(&self, caller: &Caller) -> Result<Identity, LoginError> {
         if !caller.is_known && self.node.rights.doors().clients_are_asked() {
             return Err(LoginError::Unauthenticated(
                 "this cluster requires a login: use your Kafka username and password, token or client certificate",

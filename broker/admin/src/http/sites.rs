@@ -10,7 +10,7 @@ use super::printable;
 const FETCH_SITE: &str = "sec-fetch-site";
 
 /// Whether the browser says that the request is from another site. Another port of this host is another site too.
-pub(crate) fn is_foreign(headers: &HeaderMap) -> bool {
+pub fn is_foreign(headers: &HeaderMap) -> bool {
     if headers.get(FETCH_SITE).is_some_and(|site| site != "same-origin" && site != "none") {
         return true;
     }

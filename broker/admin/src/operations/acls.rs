@@ -19,7 +19,7 @@ const ANY: i32 = 1;
 const MATCH: i32 = 2;
 
 /// The ACLs that match a filter, in order.
-pub(crate) async fn list(
+pub async fn list(
     node: &Node,
     by: &Requester,
     filter: proto::AclFilter,
@@ -34,7 +34,7 @@ pub(crate) async fn list(
 }
 
 /// Adds ACLs. Adding one that exists succeeds.
-pub(crate) async fn create(node: &Node, by: &Requester, acls: Vec<proto::Acl>) -> Result<(), AdminError> {
+pub async fn create(node: &Node, by: &Requester, acls: Vec<proto::Acl>) -> Result<(), AdminError> {
     permissions::alter_acls(&node.rights.access(by)?, node.rights.authorizer())?;
     let acls = acls.into_iter().map(record).collect::<Result<Vec<_>, _>>()?;
     // An ACL that denies something is in force, or refused.
@@ -49,7 +49,7 @@ pub(crate) async fn create(node: &Node, by: &Requester, acls: Vec<proto::Acl>) -
 }
 
 /// Removes the ACLs that match a filter, and returns them.
-pub(crate) async fn delete(
+pub async fn delete(
     node: &Node,
     by: &Requester,
     filter: proto::AclFilter,

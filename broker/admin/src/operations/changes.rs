@@ -25,7 +25,7 @@ const PATIENCE: Duration = Duration::from_secs(15);
 
 tokio::task_local! {
     /// The turn of the call that this task answers. A change keeps it until the controller has answered, even if the caller has left.
-    pub(crate) static TURN: Arc<Turn>;
+    pub static TURN: Arc<Turn>;
 }
 
 /// `None`: the caller is a node, and nodes take no turns.
@@ -49,7 +49,7 @@ pub(super) async fn await_metadata(node_id: i32, image: &ImageHandle) -> Result<
 }
 
 /// See the module. Check the caller's rights before you submit a change.
-pub(crate) struct Changes {
+pub struct Changes {
     node_id: i32,
     image: ImageHandle,
     controller: ControllerClient,
@@ -72,7 +72,7 @@ impl Changes {
     }
 
     /// Has a command carried out and waits until this node sees it. What it changed gets a line in the audit log.
-    pub(crate) async fn submit<R: Send + 'static>(
+    pub async fn submit<R: Send + 'static>(
         &self,
         by: &Principal,
         question: impl Into<Question<R>>,
@@ -84,7 +84,7 @@ impl Changes {
     }
 
     /// The same, whatever quota the caller has.
-    pub(crate) async fn submit_unmetered<R: Send + 'static>(
+    pub async fn submit_unmetered<R: Send + 'static>(
         &self,
         by: &Principal,
         question: impl Into<Question<R>>,
@@ -97,7 +97,7 @@ impl Changes {
 
     /// Refuses a change by a client that had to show who it is, and did not. The metadata can say that it had to, so a node that starts
     /// waits for that first.
-    pub(crate) async fn check_change(&self, by: &Principal) -> Result<(), AdminError> {
+    pub async fn check_change(&self, by: &Principal) -> Result<(), AdminError> {
         if by.is_anonymous() {
             await_metadata(self.node_id, &self.image).await?;
         }

@@ -27,11 +27,11 @@ const REPLICAS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The last overview of the cluster, with the partitions in trouble and without them.
 #[derive(Default)]
-pub(crate) struct Overview(Mutex<Option<(proto::DescribeClusterReply, proto::DescribeClusterReply)>>);
+pub struct Overview(Mutex<Option<(proto::DescribeClusterReply, proto::DescribeClusterReply)>>);
 
 impl Overview {
     /// The cluster, with the partitions in trouble or without them. Counted once for each index of the metadata, however many ask.
-    pub(crate) async fn get(&self, node: &Node, with_trouble: bool) -> proto::DescribeClusterReply {
+    pub async fn get(&self, node: &Node, with_trouble: bool) -> proto::DescribeClusterReply {
         // One counts, and the others wait for it.
         let mut known = self.0.lock().await;
         let index = node.image.current().index().0;
@@ -54,13 +54,13 @@ impl Overview {
 
     /// Changes the number of topics in the last overview.
     #[cfg(test)]
-    pub(crate) async fn set_topics(&self, topics: i32) {
+    pub async fn set_topics(&self, topics: i32) {
         self.0.lock().await.as_mut().unwrap().0.topics = topics;
     }
 }
 
 /// Where the brokers are is for everybody, as in the Kafka protocol; how they are is not.
-pub(crate) async fn describe(
+pub async fn describe(
     node: &Node,
     by: &Requester,
     overview: &Overview,
@@ -76,7 +76,7 @@ pub(crate) async fn describe(
 }
 
 /// The replicas and log directories of this node. No topics: all of them.
-pub(crate) fn describe_replicas(
+pub fn describe_replicas(
     node: &Node,
     by: &Requester,
     topics: &[String],
@@ -86,13 +86,13 @@ pub(crate) fn describe_replicas(
 }
 
 /// The traffic of this node during the last minutes.
-pub(crate) fn describe_traffic(node: &Node, by: &Requester) -> Result<Vec<proto::TrafficSample>, AdminError> {
+pub fn describe_traffic(node: &Node, by: &Requester) -> Result<Vec<proto::TrafficSample>, AdminError> {
     node.rights.check_cluster(by, Operation::Describe)?;
     Ok(node.traffic.samples())
 }
 
 /// Removes a broker from the metadata.
-pub(crate) async fn unregister_broker(
+pub async fn unregister_broker(
     node: &Node,
     by: &Requester,
     broker_id: Option<i32>,

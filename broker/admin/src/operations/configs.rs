@@ -23,10 +23,10 @@ use super::{AdminError, Kind, Node, Requester, permit};
 /// How long another broker has to check a change of its properties.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 /// The header that marks such a check.
-pub(crate) const FORWARDED: &str = "ottla-forwarded";
+pub const FORWARDED: &str = "ottla-forwarded";
 
 /// The properties of a resource; only those in `keys`, unless that is empty.
-pub(crate) async fn describe(
+pub async fn describe(
     node: &Node,
     by: &Requester,
     scope: ConfigScope,
@@ -71,10 +71,7 @@ pub(crate) async fn describe(
 }
 
 /// What has settings of its own; the cluster's defaults of brokers are a resource without a name.
-pub(crate) async fn list_resources(
-    node: &Node,
-    by: &Requester,
-) -> Result<Vec<proto::ConfigResource>, AdminError> {
+pub async fn list_resources(node: &Node, by: &Requester) -> Result<Vec<proto::ConfigResource>, AdminError> {
     node.ready().await?;
     node.rights.check_cluster(by, Operation::DescribeConfigs)?;
     let image = node.image.current();
@@ -95,7 +92,7 @@ pub(crate) async fn list_resources(
 }
 
 /// Sets and removes properties of one resource.
-pub(crate) async fn alter(
+pub async fn alter(
     node: &Node,
     by: &Requester,
     request: proto::AlterConfigsRequest,
@@ -175,7 +172,7 @@ async fn forward_dry_run(
 }
 
 /// Answers the dry run that another node has forwarded. It is never passed on: after a change of addresses, it could go round in circles.
-pub(crate) async fn check_forwarded(
+pub async fn check_forwarded(
     node: &Node,
     by: &Requester,
     request: proto::AlterConfigsRequest,
@@ -226,7 +223,7 @@ fn resource_name(scope: ConfigScope, name: &str) -> Result<String, AdminError> {
 }
 
 /// A property, with words in place of Kafka's numbers.
-pub(crate) fn shown(config: DescribedConfig) -> proto::Config {
+pub fn shown(config: DescribedConfig) -> proto::Config {
     proto::Config {
         name: config.name,
         value: config.value,
@@ -239,7 +236,7 @@ pub(crate) fn shown(config: DescribedConfig) -> proto::Config {
 }
 
 /// What the `source` of a setting is called.
-pub(crate) fn source_name(source: i8) -> &'static str {
+pub fn source_name(source: i8) -> &'static str {
     match source {
         1 => "topic",
         2 => "broker",
@@ -252,7 +249,7 @@ pub(crate) fn source_name(source: i8) -> &'static str {
 }
 
 /// What the `type` of a setting is called.
-pub(crate) fn type_name(code: i8) -> &'static str {
+pub fn type_name(code: i8) -> &'static str {
     match code {
         1 => "boolean",
         2 => "string",

@@ -5,34 +5,45 @@ use ottla_api::operations::OperationError;
 use ottla_wire::error_code::ErrorCode;
 
 /// The hint for callers who lack a right.
-pub(crate) const NO_RIGHT_HINT: &str = "a super user can add an ACL with 'ottla acl add'";
+pub const NO_RIGHT_HINT: &str = "a super user can add an ACL with 'ottla acl add'";
 
 /// Decides the gRPC code and the HTTP status. The names are gRPC's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub enum Kind {
+    /// The request is wrong in itself.
     InvalidArgument,
+    /// It names something that does not exist.
     NotFound,
+    /// It would create something that exists.
     AlreadyExists,
+    /// The cluster's state does not allow it.
     FailedPrecondition,
+    /// The caller lacks a right.
     PermissionDenied,
+    /// The caller has to sign in.
     Unauthenticated,
+    /// A limit or a quota is reached.
     ResourceExhausted,
+    /// It may work later.
     Unavailable,
 }
 
 /// Why an operation failed as a whole.
 #[derive(Debug)]
-pub(crate) struct AdminError {
-    pub(crate) kind: Kind,
-    pub(crate) code: ErrorCode,
+pub struct AdminError {
+    /// For gRPC and HTTP.
+    pub kind: Kind,
+    /// Kafka's code for it.
+    pub code: ErrorCode,
     /// What is wrong.
-    pub(crate) message: String,
+    pub message: String,
     /// What to do next; can be empty.
-    pub(crate) hint: String,
+    pub hint: String,
 }
 
 impl AdminError {
-    pub(crate) fn new(kind: Kind, code: ErrorCode, message: &str, hint: &str) -> Self {
+    /// See the fields.
+    pub fn new(kind: Kind, code: ErrorCode, message: &str, hint: &str) -> Self {
         Self { kind, code, message: message.to_owned(), hint: hint.to_owned() }
     }
 
@@ -81,7 +92,7 @@ fn kind_of(error: ErrorCode) -> Kind {
 }
 
 /// A refusal for want of a right.
-pub(crate) fn permit(permitted: Permitted) -> Result<(), AdminError> {
+pub fn permit(permitted: Permitted) -> Result<(), AdminError> {
     Ok(permitted.map_err(OperationError::Denied)?)
 }
 

@@ -11,23 +11,23 @@
 //! | `error` | why an operation failed |
 //! | `topics`, `configs`, `partitions`, `acls`, `users`, `quotas`, `tokens`, `cluster`, `features`, `quorum` | the operations, one file for each subject |
 
-pub(crate) mod acls;
+pub mod acls;
 mod changes;
-pub(crate) mod cluster;
-pub(crate) mod configs;
+pub mod cluster;
+pub mod configs;
 mod error;
 pub(crate) mod features;
 mod node;
 pub(crate) mod partitions;
-pub(crate) mod quorum;
-pub(crate) mod quotas;
+pub mod quorum;
+pub mod quotas;
 mod rights;
 pub(crate) mod tokens;
-pub(crate) mod topics;
-pub(crate) mod users;
+pub mod topics;
+pub mod users;
 
-pub(crate) use self::changes::Changes;
-pub(crate) use self::changes::TURN;
-pub(crate) use self::error::{AdminError, Kind, NO_RIGHT_HINT, permit};
-pub(crate) use self::node::Node;
-pub(crate) use self::rights::Requester;
+pub use self::changes::Changes;
+pub use self::changes::TURN;
+pub use self::error::{AdminError, Kind, NO_RIGHT_HINT, permit};
+pub use self::node::Node;
+pub use self::rights::Requester;

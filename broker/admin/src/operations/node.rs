@@ -18,20 +18,24 @@ use super::error::AdminError;
 use super::rights::Rights;
 
 /// This node, as the gRPC service and the HTTP ports share it.
-pub(crate) struct Node {
-    pub(crate) id: i32,
-    pub(crate) image: ImageHandle,
-    pub(crate) controller: ControllerClient,
+pub struct Node {
+    /// `node.id`.
+    pub id: i32,
+    /// The metadata, as far as this node has it.
+    pub image: ImageHandle,
+    /// Reaches the active controller.
+    pub controller: ControllerClient,
     /// The node's file.
-    pub(crate) properties: Arc<BTreeMap<String, String>>,
-    pub(crate) rights: Rights,
+    pub properties: Arc<BTreeMap<String, String>>,
+    /// Decides what a caller may do.
+    pub rights: Rights,
     pub(crate) changes: Changes,
     /// `None`: there are no delegation tokens.
     pub(super) token_secret: Option<TokenSecret>,
     /// Empty until the broker has opened them; for ever, if the node is none.
     pub(crate) replicas: Arc<OnceLock<Arc<ReplicaManager>>>,
     /// Sampled as long as the node runs a broker.
-    pub(crate) traffic: Arc<TrafficHistory>,
+    pub traffic: Arc<TrafficHistory>,
     /// Of the node's broker; empty until it has started.
     pub(super) own_configs: OnceLock<OwnConfigs>,
     /// The broker itself, from then on.
@@ -72,19 +76,19 @@ impl Node {
     }
 
     /// The node's broker has started.
-    pub(crate) fn attach(&self, context: &Arc<BrokerContext>) {
+    pub fn attach(&self, context: &Arc<BrokerContext>) {
         // Nobody else sets them.
         drop(self.own_configs.set(context.own_configs.clone()));
         drop(self.broker.set(Arc::downgrade(context)));
     }
 
     /// The node's broker, while it runs.
-    pub(crate) fn broker(&self) -> Option<Arc<BrokerContext>> {
+    pub fn broker(&self) -> Option<Arc<BrokerContext>> {
         self.broker.get().and_then(Weak::upgrade)
     }
 
     /// A node that has just started has no metadata for a moment: the question waits, rather than being answered by nothing.
-    pub(crate) async fn ready(&self) -> Result<(), AdminError> {
+    pub async fn ready(&self) -> Result<(), AdminError> {
         await_metadata(self.id, &self.image).await
     }
 }

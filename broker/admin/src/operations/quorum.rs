@@ -24,7 +24,7 @@ const PATIENCE_MAX: Duration = Duration::from_secs(600);
 const ANY: i32 = -1;
 
 /// The quorum as its leader sees it.
-pub(crate) async fn describe(node: &Node, by: &Requester) -> Result<proto::DescribeQuorumReply, AdminError> {
+pub async fn describe(node: &Node, by: &Requester) -> Result<proto::DescribeQuorumReply, AdminError> {
     node.rights.check_cluster(by, Operation::Describe)?;
     let quorum = node.controller.describe_quorum().await.map_err(OperationError::from)?;
     let members = |members: Vec<QuorumMember>| members.into_iter().map(member).collect();
@@ -38,7 +38,7 @@ pub(crate) async fn describe(node: &Node, by: &Requester) -> Result<proto::Descr
 }
 
 /// Adds or removes a voter, or lets another one lead.
-pub(crate) async fn change(
+pub async fn change(
     node: &Node,
     by: &Requester,
     request: proto::ChangeQuorumRequest,

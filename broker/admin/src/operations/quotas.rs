@@ -11,7 +11,7 @@ use ottla_proto::metadata as records;
 use super::{AdminError, Node, Requester};
 
 /// Every quota.
-pub(crate) async fn list(node: &Node, by: &Requester) -> Result<Vec<proto::Quota>, AdminError> {
+pub async fn list(node: &Node, by: &Requester) -> Result<Vec<proto::Quota>, AdminError> {
     node.ready().await?;
     node.rights.check_cluster(by, permissions::DESCRIBE_QUOTAS)?;
     let all = describe_client_quotas(&node.image.current(), &[], false).map_err(OperationError::from)?;
@@ -27,11 +27,7 @@ pub(crate) async fn list(node: &Node, by: &Requester) -> Result<Vec<proto::Quota
 }
 
 /// Sets and removes limits of one entity.
-pub(crate) async fn alter(
-    node: &Node,
-    by: &Requester,
-    request: proto::AlterQuotaRequest,
-) -> Result<(), AdminError> {
+pub async fn alter(node: &Node, by: &Requester, request: proto::AlterQuotaRequest) -> Result<(), AdminError> {
     node.rights.check_cluster(by, permissions::ALTER_QUOTAS)?;
     let user =
         request.entity.iter().find(|part| part.r#type == quotas::USER).and_then(|part| part.name.as_deref());

@@ -16,38 +16,40 @@ use ottla_wire::error_code::ErrorCode;
 use super::error::{AdminError, Kind, permit};
 
 /// Who asks for an operation, as its port has found out.
-pub(crate) struct Requester {
-    pub(crate) principal: Principal,
-    pub(crate) address: IpAddr,
+pub struct Requester {
+    /// The user.
+    pub principal: Principal,
+    /// ACLs can name it.
+    pub address: IpAddr,
     /// It has shown the cluster secret.
-    pub(crate) is_node: bool,
+    pub is_node: bool,
 }
 
 /// Finds the rights of callers of the gRPC port and the console.
 #[derive(Clone)]
-pub(crate) struct Rights {
+pub struct Rights {
     authorizer: Option<Arc<AuthorizerOptions>>,
     doors: Doors,
     image: ImageHandle,
 }
 
 impl Rights {
-    pub(crate) fn new(authorizer: Option<AuthorizerOptions>, doors: Doors, image: ImageHandle) -> Self {
+    pub fn new(authorizer: Option<AuthorizerOptions>, doors: Doors, image: ImageHandle) -> Self {
         Self { authorizer: authorizer.map(Arc::new), doors, image }
     }
 
     /// `None`: everybody may do everything.
-    pub(crate) fn authorizer(&self) -> Option<&AuthorizerOptions> {
+    pub fn authorizer(&self) -> Option<&AuthorizerOptions> {
         self.authorizer.as_deref()
     }
 
     /// Which ports accept callers who have not shown who they are.
-    pub(crate) fn doors(&self) -> &Doors {
+    pub fn doors(&self) -> &Doors {
         &self.doors
     }
 
     /// What the current ACLs allow a caller. Operations use [`Self::access`].
-    pub(crate) fn of(&self, caller: &Requester) -> Access {
+    pub fn of(&self, caller: &Requester) -> Access {
         let Some(options) = &self.authorizer else { return Access::everything() };
         if caller.is_node {
             return Access::everything();
@@ -58,13 +60,13 @@ impl Rights {
     }
 
     /// The rights of a caller, unless it had to show who it is and did not.
-    pub(crate) fn access(&self, caller: &Requester) -> Result<Access, AdminError> {
+    pub fn access(&self, caller: &Requester) -> Result<Access, AdminError> {
         self.check_named(&caller.principal)?;
         Ok(self.of(caller))
     }
 
     /// Checks a right on the cluster.
-    pub(crate) fn check_cluster(&self, caller: &Requester, operation: Operation) -> Result<(), AdminError> {
+    pub fn check_cluster(&self, caller: &Requester, operation: Operation) -> Result<(), AdminError> {
         permit(self.access(caller)?.cluster(operation))
     }
 

@@ -20,7 +20,7 @@ use super::{AdminError, Kind, Node, Requester, permit};
 type Offsets = HashMap<(String, i32), proto::Replica>;
 
 /// The topics that the caller may see, in order.
-pub(crate) async fn list(
+pub async fn list(
     node: &Node,
     by: &Requester,
     include_internal: bool,
@@ -48,7 +48,7 @@ pub(crate) async fn list(
 }
 
 /// No names: all that the caller may see. The settings are left out where the caller may not see them.
-pub(crate) async fn describe(
+pub async fn describe(
     node: &Node,
     by: &Requester,
     mut names: Vec<String>,
@@ -116,7 +116,7 @@ async fn offsets(node: &Node, names: &[String]) -> Offsets {
 }
 
 /// One result for each topic. For the number of partitions or replicas, 0 means the default.
-pub(crate) async fn create(
+pub async fn create(
     node: &Node,
     by: &Requester,
     topics: Vec<proto::NewTopic>,
@@ -149,7 +149,7 @@ pub(crate) async fn create(
 }
 
 /// One result for each topic.
-pub(crate) async fn delete(
+pub async fn delete(
     node: &Node,
     by: &Requester,
     names: Vec<String>,
@@ -170,7 +170,7 @@ pub(crate) async fn delete(
 }
 
 /// Gives a topic more partitions.
-pub(crate) async fn add_partitions(
+pub async fn add_partitions(
     node: &Node,
     by: &Requester,
     request: proto::CreatePartitionsRequest,

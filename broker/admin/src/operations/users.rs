@@ -12,11 +12,7 @@ use super::acls::meaning;
 use super::{AdminError, Node, Requester};
 
 /// Every user with its mechanisms, and with their salts and keys if asked.
-pub(crate) async fn list(
-    node: &Node,
-    by: &Requester,
-    with_keys: bool,
-) -> Result<Vec<proto::User>, AdminError> {
+pub async fn list(node: &Node, by: &Requester, with_keys: bool) -> Result<Vec<proto::User>, AdminError> {
     node.ready().await?;
     // Keys let somebody pretend to be a node, and try passwords at leisure.
     node.rights
@@ -42,11 +38,7 @@ pub(crate) async fn list(
 }
 
 /// Sets and removes credentials of one user.
-pub(crate) async fn alter(
-    node: &Node,
-    by: &Requester,
-    request: proto::AlterUserRequest,
-) -> Result<(), AdminError> {
+pub async fn alter(node: &Node, by: &Requester, request: proto::AlterUserRequest) -> Result<(), AdminError> {
     node.rights.check_cluster(by, permissions::ALTER_USERS)?;
     let name = request.name;
     let upsertion = |given: proto::UserCredential| {

@@ -4,12 +4,12 @@ use bytes::Bytes;
 use ottla_wire::records::Record;
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
-use super::answer::ApiError;
-use super::parameters::Parameters;
+use crate::answer::ApiError;
+use crate::parameters::Parameters;
 
 /// What a message must have.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Filter {
+pub(crate) struct Filter {
     key: Option<Pattern>,
     value: Option<Pattern>,
     header: Option<Header>,
@@ -32,7 +32,7 @@ enum Pattern {
 
 impl Filter {
     /// Reads `key`, `value` and `as`: `text`, `hex` or `json` (`path.to.field=wanted`); `header`: `name` or `name=value`.
-    pub(super) fn read(parameters: &Parameters) -> Result<Self, ApiError> {
+    pub(crate) fn read(parameters: &Parameters) -> Result<Self, ApiError> {
         let kind = parameters.word("as", &["text", "hex", "json"])?;
         let pattern = |name| parameters.text(name).map(|text| Pattern::read(kind, text)).transpose();
         let header = parameters.text("header").map(Header::read).transpose()?;
@@ -40,12 +40,12 @@ impl Filter {
     }
 
     /// Whether everything passes.
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.key.is_none() && self.value.is_none() && self.header.is_none()
     }
 
     /// Whether a record passes.
-    pub(super) fn fits(&self, record: &Record) -> bool {
+    pub(crate) fn fits(&self, record: &Record) -> bool {
         let fits = |pattern: &Option<Pattern>, field: &Option<Bytes>| {
             pattern.as_ref().is_none_or(|pattern| field.as_ref().is_some_and(|field| pattern.fits(field)))
         };

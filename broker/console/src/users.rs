@@ -6,6 +6,7 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
+use ottla_admin::operations::users;
 use ottla_api::operations::permissions;
 use ottla_metadata::credentials::ScramMechanism;
 use ottla_proto::admin as proto;
@@ -15,11 +16,10 @@ use ottla_wire::error_code::ErrorCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::answer::{Answer, ApiError, Json};
-use super::login::Caller;
-use super::parameters::Parameters;
-use super::{Console, body};
-use crate::operations::users;
+use crate::answer::{Answer, ApiError, Json};
+use crate::login::Caller;
+use crate::parameters::Parameters;
+use crate::{Console, body};
 
 /// Random bytes of a salt.
 const SALT_BYTES: usize = 24;
@@ -34,7 +34,7 @@ struct NewPassword {
 }
 
 /// `GET /users?search=&page=&size=`.
-pub(super) async fn list(
+pub(crate) async fn list(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
     parameters: Parameters,
@@ -51,14 +51,14 @@ pub(super) async fn list(
             .map(|one| json!({ "mechanism": one.mechanism, "iterations": one.iterations }));
         json!({ "name": user.name, "mechanisms": mechanisms.collect::<Value>() })
     };
-    let may_alter = caller.access(&console).has_cluster(permissions::ALTER_USERS);
+    let may_alter = caller.access(&console.node).has_cluster(permissions::ALTER_USERS);
     Ok(Json(
         json!({ "users": users.iter().map(shown).collect::<Value>(), "page": page, "may_alter": may_alter }),
     ))
 }
 
 /// `PUT /users/{name}` with `{"password", "create_only"}`. A new user gets both mechanisms; one that exists keeps its own.
-pub(super) async fn set_password(
+pub(crate) async fn set_password(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
@@ -94,7 +94,7 @@ pub(super) async fn set_password(
 }
 
 /// `DELETE /users/{name}`.
-pub(super) async fn delete(
+pub(crate) async fn delete(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
@@ -119,7 +119,7 @@ fn mechanisms_to_change(
     caller: &Caller,
     name: &str,
 ) -> Result<Vec<(&'static str, i32)>, ApiError> {
-    caller.access(console).cluster(permissions::ALTER_USERS).map_err(ApiError::plain)?;
+    caller.access(&console.node).cluster(permissions::ALTER_USERS).map_err(ApiError::plain)?;
     let image = console.node.image.current();
     Ok(MECHANISMS
         .into_iter()

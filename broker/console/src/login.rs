@@ -7,38 +7,19 @@ use std::sync::Arc;
 
 use axum::http::{HeaderMap, Uri, header};
 use axum::response::{IntoResponse, Response};
-use ottla_api::authorization::{Access, Operation};
-use ottla_api::identity::Identity;
+pub(crate) use ottla_admin::http::login::Caller;
+use ottla_admin::http::login::LoginError;
+use ottla_admin::http::{HttpCaller, Login, hosts};
+use ottla_api::authorization::Operation;
 use ottla_metadata::config::{get_bool, get_string};
 
-use super::Console;
-use super::answer::ApiError;
-pub(super) use crate::http::login::Caller;
-use crate::http::login::LoginError;
-use crate::http::{HttpCaller, Login, hosts};
-use crate::operations::Requester;
+use crate::Console;
+use crate::answer::ApiError;
 
 /// Who may use the console without a login, where that is possible at all: `all`, `local`, `none`.
-pub(super) const ANONYMOUS: &str = "ottla.console.anonymous";
+pub(crate) const ANONYMOUS: &str = "ottla.console.anonymous";
 /// Whether everybody who reaches `/metrics` is told the names of topics, groups and clients.
 const PUBLIC_NAMES: &str = "ottla.metrics.names.public";
-
-impl Caller {
-    /// Who it is to an operation.
-    pub(super) fn requester(&self) -> Requester {
-        Requester { principal: self.principal.clone(), address: self.address.ip(), is_node: false }
-    }
-
-    /// Its rights, by the rules of this moment.
-    pub(super) fn access(&self, console: &Console) -> Access {
-        console.node.rights.of(&self.requester())
-    }
-
-    /// Who it is to the schema registry and the brokers, which refuse callers without a login if any Kafka listener does.
-    pub(super) fn identity(&self, console: &Console) -> Result<Identity, ApiError> {
-        Ok(console.login.identity(self)?)
-    }
-}
 
 impl From<LoginError> for ApiError {
     fn from(error: LoginError) -> Self {
@@ -58,7 +39,7 @@ impl Console {
     }
 
     /// Whether the console's form is of any use.
-    pub(super) fn offers_login(&self) -> bool {
+    pub(crate) fn offers_login(&self) -> bool {
         self.login.takes_passwords()
     }
 
@@ -80,7 +61,7 @@ impl Console {
     }
 
     /// Finds out who asks for the console itself: without a login perhaps only from this machine.
-    pub(super) async fn visitor(
+    pub(crate) async fn visitor(
         &self,
         uri: &Uri,
         headers: &HeaderMap,
@@ -120,7 +101,7 @@ impl Console {
             return Ok(false);
         }
         match self.caller(uri, headers, from).await {
-            Ok(caller) => Ok(caller.access(self).has_cluster(Operation::Describe)),
+            Ok(caller) => Ok(caller.access(&self.node).has_cluster(Operation::Describe)),
             Err(_) if is_nobody => Ok(false),
             Err(error) => Err(Box::new(error.into_response())),
         }

@@ -62,7 +62,7 @@ assets! {
 }
 
 /// The console's files; `/` leads to them. What the address shows behind `#` is the page.
-pub(super) fn router() -> Router {
+pub(crate) fn router() -> Router {
     let mut router = Router::new()
         .route("/", get(async || Redirect::temporary("/console/")))
         .route("/console", get(async || Redirect::temporary("/console/")))

@@ -2,8 +2,8 @@
 
 use serde::de::DeserializeOwned;
 
-use super::answer::ApiError;
+use crate::answer::ApiError;
 
-pub(super) fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
+pub(crate) fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     ottla_json::from_slice(body).map_err(|error| ApiError::invalid(format!("the body is not valid: {error}")))
 }

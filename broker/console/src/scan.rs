@@ -19,10 +19,10 @@ use ottla_wire::text::Text;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::Console;
-use super::answer::ApiError;
-use super::decoding::Encoded;
-use super::filter::Filter;
+use crate::Console;
+use crate::answer::ApiError;
+use crate::decoding::Encoded;
+use crate::filter::Filter;
 
 /// A version of Fetch that names topics.
 const FETCH_VERSION: i16 = 12;
@@ -49,14 +49,14 @@ const HEADER_BYTES_MAX: usize = 1_024;
 
 /// What a scan may use.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Budget {
+pub(crate) struct Budget {
     deadline: Instant,
     bytes: usize,
 }
 
 impl Budget {
     /// What each of so many scans of one request may use.
-    pub(super) fn share(scans: usize) -> Self {
+    pub(crate) fn share(scans: usize) -> Self {
         Self { deadline: Instant::now() + TIME_MAX, bytes: BYTES_MAX / scans.max(1) }
     }
 
@@ -71,44 +71,44 @@ impl Budget {
 }
 
 /// One partition, and what is wanted of it.
-pub(super) struct Scan<'a> {
-    pub(super) console: &'a Console,
-    pub(super) context: &'a Arc<BrokerContext>,
-    pub(super) topic: &'a Text,
-    pub(super) partition: i32,
+pub(crate) struct Scan<'a> {
+    pub(crate) console: &'a Console,
+    pub(crate) context: &'a Arc<BrokerContext>,
+    pub(crate) topic: &'a Text,
+    pub(crate) partition: i32,
     /// Records of aborted transactions are left out.
-    pub(super) committed: bool,
-    pub(super) filter: &'a Filter,
+    pub(crate) committed: bool,
+    pub(crate) filter: &'a Filter,
     /// Bytes that are shown of a key, of a value, and of all headers of a message.
-    pub(super) shown_bytes: usize,
+    pub(crate) shown_bytes: usize,
     /// Bytes of the largest key or value that is kept whole, to be decoded.
-    pub(super) encoded_bytes: usize,
+    pub(crate) encoded_bytes: usize,
     /// Whether any scan of the request has taken a step.
-    pub(super) has_begun: &'a AtomicBool,
+    pub(crate) has_begun: &'a AtomicBool,
 }
 
 /// What was found in a partition.
 #[derive(Debug)]
-pub(super) struct Found {
-    pub(super) partition: i32,
+pub(crate) struct Found {
+    pub(crate) partition: i32,
     /// First offset, and the one behind the last.
-    pub(super) start: i64,
-    pub(super) end: i64,
+    pub(crate) start: i64,
+    pub(crate) end: i64,
     /// Where to go on: forward the first offset not looked at, backward the one in front of which nothing was looked at.
-    pub(super) next: i64,
-    pub(super) messages: Vec<Message>,
+    pub(crate) next: i64,
+    pub(crate) messages: Vec<Message>,
     /// Records looked at.
-    pub(super) scanned: usize,
+    pub(crate) scanned: usize,
     /// It ended before there was enough: by its budget.
-    pub(super) is_exhausted: bool,
+    pub(crate) is_exhausted: bool,
 }
 
 /// A record, or a batch that cannot be shown.
 #[derive(Debug)]
-pub(super) struct Message {
-    pub(super) partition: i32,
-    pub(super) offset: i64,
-    pub(super) timestamp: i64,
+pub(crate) struct Message {
+    pub(crate) partition: i32,
+    pub(crate) offset: i64,
+    pub(crate) timestamp: i64,
     is_transactional: bool,
     content: Result<Content, String>,
 }
@@ -182,7 +182,7 @@ impl Content {
 
 impl Scan<'_> {
     /// Messages from `first` on.
-    pub(super) async fn forward(
+    pub(crate) async fn forward(
         &self,
         first: i64,
         end: i64,
@@ -197,7 +197,7 @@ impl Scan<'_> {
 
     /// The last messages in front of `end`: in steps back that double. A step whose end was not reached is taken again, as long as
     /// there is room for: else what is older would be shown and what is newer would not.
-    pub(super) async fn backward(
+    pub(crate) async fn backward(
         &self,
         start: i64,
         end: i64,
@@ -494,12 +494,12 @@ impl Sink {
 
 impl Message {
     /// Takes out the key and the value, where they name a schema.
-    pub(super) fn take_encoded(&mut self) -> Vec<Encoded> {
+    pub(crate) fn take_encoded(&mut self) -> Vec<Encoded> {
         self.content.as_mut().map(|content| std::mem::take(&mut content.encoded)).unwrap_or_default()
     }
 
     /// As the API shows it.
-    pub(super) fn shown(&self) -> Value {
+    pub(crate) fn shown(&self) -> Value {
         let mut shown = json!({
             "partition": self.partition,
             "offset": self.offset,

@@ -20,14 +20,14 @@ use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 use serde_json::{Value, json};
 
-use super::answer::{Answer, ApiError, Json};
-use super::filter::Filter;
-use super::login::Caller;
-use super::offsets::{EARLIEST, LATEST, Offsets, Partitions};
-use super::parameters::Parameters;
-use super::scan::{Budget, Found, Message, Scan};
-use super::topics::unknown_topic;
-use super::{Console, decoding};
+use crate::answer::{Answer, ApiError, Json};
+use crate::filter::Filter;
+use crate::login::Caller;
+use crate::offsets::{EARLIEST, LATEST, Offsets, Partitions};
+use crate::parameters::Parameters;
+use crate::scan::{Budget, Found, Message, Scan};
+use crate::topics::unknown_topic;
+use crate::{Console, decoding};
 
 /// What the console is called in quotas.
 const CLIENT_ID: &str = "ottla-console";
@@ -103,14 +103,14 @@ impl Wanted {
 }
 
 /// The handler.
-pub(super) async fn read(
+pub(crate) async fn read(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     parameters: Parameters,
 ) -> Answer {
     let wanted = Wanted::read(&parameters)?;
-    caller.access(&console).topic(Operation::Read, &name).map_err(ApiError::plain)?;
+    caller.access(&console.node).topic(Operation::Read, &name).map_err(ApiError::plain)?;
     let context = console.context()?;
     let count = |bytes| context.quotas.count_bytes(QuotaKind::Fetch, &caller.principal, CLIENT_ID, bytes);
     let wait_ms = count(0);
@@ -286,7 +286,7 @@ impl<'a> Merged<'a> {
     ) -> Json {
         let mut messages: Vec<Value> = self.messages.iter().map(Message::shown).collect();
         // Everybody whom the registry lets in may read a schema by its id.
-        if caller.identity(console).is_ok() {
+        if console.login.identity(caller).is_ok() {
             let encoded: Vec<_> = self.messages.iter_mut().map(Message::take_encoded).collect();
             decoding::decode(console, context, topic, &encoded, self.wanted.shown_bytes, &mut messages).await;
         }

@@ -18,7 +18,7 @@ const REUSED_MAX: Duration = Duration::from_secs(60);
 
 /// See the module.
 #[derive(Default)]
-pub(super) struct MetricsPage {
+pub(crate) struct MetricsPage {
     last: Arc<Mutex<Last>>,
 }
 
@@ -32,7 +32,7 @@ struct Last {
 
 impl MetricsPage {
     /// The page, with the names of topics, groups and clients or without. `None`: it could not be built.
-    pub(super) async fn get(&self, status: &Arc<NodeStatus>, with_names: bool) -> Option<Bytes> {
+    pub(crate) async fn get(&self, status: &Arc<NodeStatus>, with_names: bool) -> Option<Bytes> {
         let mut last = Arc::clone(&self.last).lock_owned().await;
         if last.reused_until.is_none_or(|until| Instant::now() >= until) {
             *last = Last::default();

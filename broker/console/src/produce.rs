@@ -16,9 +16,9 @@ use ottla_wire::error_code::ErrorCode;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::answer::{Answer, ApiError, Json};
-use super::login::Caller;
-use super::{Console, body};
+use crate::answer::{Answer, ApiError, Json};
+use crate::login::Caller;
+use crate::{Console, body};
 
 /// Steps for encoding a key or value: about 3 MB. The defaults of a schema can make a short text grow to any size.
 const ENCODE_STEPS_MAX: u64 = 100_000;
@@ -46,15 +46,15 @@ enum Content {
 }
 
 /// The handler.
-pub(super) async fn write(
+pub(crate) async fn write(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
     Path(topic): Path<String>,
     body: Bytes,
 ) -> Answer {
-    let (context, identity) = (console.context()?, caller.identity(&console)?);
+    let (context, identity) = (console.context()?, console.login.identity(&caller)?);
     // The leader checks again. This saves the work of encoding.
-    caller.access(&console).topic(Operation::Write, &topic).map_err(ApiError::plain)?;
+    caller.access(&console.node).topic(Operation::Write, &topic).map_err(ApiError::plain)?;
     let NewMessage { key, value, headers, partition } = body::read(&body)?;
     let record = NewRecord {
         partition,

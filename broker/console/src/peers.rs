@@ -7,6 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_admin::operations::TURN;
 use ottla_metadata::image::BrokerId;
 use ottla_wire::messages::Request;
 use parking_lot::Mutex;
@@ -17,16 +18,14 @@ use ottla_partitions::replication::answer_memory::on_behalf_of;
 use ottla_partitions::replication::peer::{Peer, PeerError};
 use ottla_security::turns::Asker;
 
-use crate::operations::TURN;
-
 /// Idle connections that are kept for each broker.
 const IDLE_MAX: usize = 4;
 /// A broker that does not answer within this time is left out.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(3);
 
 tokio::task_local! {
     /// Whose request this task serves.
-    pub(super) static CALLER: Asker;
+    pub(crate) static CALLER: Asker;
 }
 
 /// By broker, each with the address that it leads to.
@@ -34,13 +33,13 @@ type Idle = HashMap<i32, Vec<(String, Peer)>>;
 
 /// The connections that are not in use.
 #[derive(Debug, Default, Clone)]
-pub(super) struct Peers {
+pub(crate) struct Peers {
     idle: Arc<Mutex<Idle>>,
 }
 
 /// Why a broker was not asked or did not answer.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum AskError {
+pub(crate) enum AskError {
     /// It is not registered, or not on the listener of brokers.
     #[error("broker {0} cannot be reached")]
     Unreachable(i32),
@@ -52,7 +51,7 @@ impl Peers {
     /// Asks a broker. A large answer waits until the caller has room for it.
     ///
     /// If the caller leaves, the exchange goes on and keeps its turn. Otherwise each hang-up would cost a connection.
-    pub(super) async fn call<R: Request>(
+    pub(crate) async fn call<R: Request>(
         &self,
         context: &Arc<BrokerContext>,
         broker: i32,

@@ -6,21 +6,21 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
+use ottla_admin::operations::topics;
 use ottla_api::operations::controller::code_of;
 use ottla_proto::admin as proto;
 use ottla_wire::error_code::ErrorCode;
 use serde_json::{Map, Value, json};
 
-use super::Console;
-use super::answer::{Answer, ApiError, Json};
-use super::login::Caller;
-use crate::operations::topics;
+use crate::Console;
+use crate::answer::{Answer, ApiError, Json};
+use crate::login::Caller;
 
 /// Configs in one change.
-pub(super) const CONFIGS_MAX: usize = 200;
+pub(crate) const CONFIGS_MAX: usize = 200;
 
 /// A body that is a JSON object whose fields are all known.
-pub(super) fn object(body: &Bytes, known: &[&str]) -> Result<Map<String, Value>, ApiError> {
+pub(crate) fn object(body: &Bytes, known: &[&str]) -> Result<Map<String, Value>, ApiError> {
     let value = ottla_json::from_slice(body)
         .map_err(|error| ApiError::invalid(format!("the body is not valid JSON: {error}")))?;
     let Value::Object(fields) = value else {
@@ -52,7 +52,7 @@ fn whole(fields: &Map<String, Value>, name: &str) -> Result<Option<i32>, ApiErro
 }
 
 /// A field that is true, false or absent.
-pub(super) fn flag(fields: &Map<String, Value>, name: &str) -> Result<bool, ApiError> {
+pub(crate) fn flag(fields: &Map<String, Value>, name: &str) -> Result<bool, ApiError> {
     match fields.get(name) {
         None | Some(Value::Null) => Ok(false),
         Some(Value::Bool(flag)) => Ok(*flag),
@@ -61,7 +61,7 @@ pub(super) fn flag(fields: &Map<String, Value>, name: &str) -> Result<bool, ApiE
 }
 
 /// A field that holds texts by name, or is absent.
-pub(super) fn texts(fields: &Map<String, Value>, name: &str) -> Result<HashMap<String, String>, ApiError> {
+pub(crate) fn texts(fields: &Map<String, Value>, name: &str) -> Result<HashMap<String, String>, ApiError> {
     let wrong =
         || ApiError::invalid(format!("\"{name}\" must be an object with at most {CONFIGS_MAX} strings"));
     let Some(value) = fields.get(name).filter(|value| !value.is_null()) else { return Ok(HashMap::new()) };
@@ -86,7 +86,7 @@ fn outcome(result: Option<proto::TopicResult>) -> Answer {
 }
 
 /// `POST /topics` with `{"name", "partitions", "replication_factor", "configs", "validate_only"}`.
-pub(super) async fn create(
+pub(crate) async fn create(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
     body: Bytes,
@@ -111,7 +111,7 @@ pub(super) async fn create(
 }
 
 /// `DELETE /topics/{name}`.
-pub(super) async fn delete(
+pub(crate) async fn delete(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
@@ -121,7 +121,7 @@ pub(super) async fn delete(
 }
 
 /// `POST /topics/{name}/partitions` with `{"count", "validate_only"}`.
-pub(super) async fn grow(
+pub(crate) async fn grow(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,

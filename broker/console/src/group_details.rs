@@ -17,8 +17,8 @@ use ottla_wire::persisted::{ConsumerProtocolAssignment, decode_consumer_protocol
 use ottla_wire::text::Text;
 use serde_json::{Value, json};
 
-use super::groups::{Details, Listed};
-use super::peers::Peers;
+use crate::groups::{Details, Listed};
+use crate::peers::Peers;
 
 const DESCRIBE_GROUPS_VERSION: i16 = 5;
 const CONSUMER_GROUP_DESCRIBE_VERSION: i16 = 1;
@@ -31,9 +31,9 @@ const OFFSET_FETCH_VERSION: i16 = 9;
 /// The member epoch of somebody who is no member.
 const NO_EPOCH: i32 = -1;
 /// Topics and partitions that are read of the assignments of one group.
-pub(super) const ASSIGNED_MAX: usize = 100_000;
+pub(crate) const ASSIGNED_MAX: usize = 100_000;
 /// Bytes that are shown of a name that a client chooses. It can have 32 KB, and a page can repeat it 4,000 times.
-pub(super) const NAME_BYTES_MAX: usize = 256;
+pub(crate) const NAME_BYTES_MAX: usize = 256;
 /// Members that are named for one partition.
 const READERS_MAX: usize = 20;
 /// A larger assignment of a classic member is not read. This is enough for all that can be shown.
@@ -41,31 +41,31 @@ const ASSIGNMENT_BYTES_MAX: usize = 1 << 20;
 
 /// A group as its coordinator sees it. What was not answered is `None`.
 #[derive(Debug, Default)]
-pub(super) struct Detail {
-    pub(super) assignor: String,
-    pub(super) members: Option<Vec<Member>>,
-    pub(super) committed: Option<BTreeMap<(Text, i32), Committed>>,
+pub(crate) struct Detail {
+    pub(crate) assignor: String,
+    pub(crate) members: Option<Vec<Member>>,
+    pub(crate) committed: Option<BTreeMap<(Text, i32), Committed>>,
 }
 
 /// How far a group is in a partition. Of a share group: where what is not delivered yet begins.
 #[derive(Debug)]
-pub(super) struct Committed {
-    pub(super) offset: i64,
+pub(crate) struct Committed {
+    pub(crate) offset: i64,
     /// A slice of the coordinator's answer, which is counted. A copy would not be.
-    pub(super) metadata: Text,
+    pub(crate) metadata: Text,
     /// What the coordinator says is left; else it is what lies between the offset and the end.
     left: Option<i64>,
 }
 
 impl Committed {
     /// Records that the group has not got yet, in a partition that ends there.
-    pub(super) fn lag(&self, end: Option<i64>) -> Option<i64> {
+    pub(crate) fn lag(&self, end: Option<i64>) -> Option<i64> {
         self.left.or_else(|| end.map(|end| (end - self.offset).max(0)))
     }
 }
 
 #[derive(Debug)]
-pub(super) struct Member {
+pub(crate) struct Member {
     id: Text,
     instance_id: Option<Text>,
     client_id: Text,
@@ -78,7 +78,7 @@ pub(super) struct Member {
 type Described = (Text, String, Vec<Member>);
 
 /// The text, or its beginning and an ellipsis.
-pub(super) fn shortened(text: Text, bytes_max: usize) -> Text {
+pub(crate) fn shortened(text: Text, bytes_max: usize) -> Text {
     if text.as_bytes().len() <= bytes_max {
         return text;
     }
@@ -119,7 +119,7 @@ impl Member {
     }
 
     /// Topics that the caller may not see are left out.
-    pub(super) fn shown(&self, seen: &impl Fn(&Text) -> bool) -> Value {
+    pub(crate) fn shown(&self, seen: &impl Fn(&Text) -> bool) -> Value {
         let assigned: Vec<Value> = self
             .assigned
             .iter()
@@ -139,7 +139,7 @@ impl Member {
 
 impl Detail {
     /// Leaves out the assigned partitions that do not exist. The leader of a classic group can assign whatever it likes.
-    pub(super) fn keep_existing(&mut self, image: &MetadataImage) {
+    pub(crate) fn keep_existing(&mut self, image: &MetadataImage) {
         let mut left = ASSIGNED_MAX;
         for member in self.members.iter_mut().flatten() {
             member.assigned.retain_mut(|(topic, partitions)| {
@@ -153,7 +153,7 @@ impl Detail {
     }
 
     /// Who reads which partition: of a share group it may be several.
-    pub(super) fn readers(&self) -> BTreeMap<(Text, i32), Vec<&str>> {
+    pub(crate) fn readers(&self) -> BTreeMap<(Text, i32), Vec<&str>> {
         let mut readers: BTreeMap<(Text, i32), Vec<&str>> = BTreeMap::new();
         for member in self.members.iter().flatten() {
             // An assignment can name a partition many times.
@@ -247,7 +247,7 @@ fn classic(member: describe_groups_response::Member, of_consumers: bool, left: &
 
 /// Asks the coordinators of these groups. A group whose coordinator does not answer is not in the result. Reads at most
 /// `assigned_max` topics and partitions of each group's assignments.
-pub(super) async fn details(
+pub(crate) async fn details(
     peers: &Peers,
     context: &Arc<BrokerContext>,
     groups: &[Listed],

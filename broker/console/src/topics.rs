@@ -13,11 +13,11 @@ use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 use serde_json::{Value, json};
 
-use super::Console;
-use super::answer::{Answer, ApiError, Json};
-use super::login::Caller;
-use super::offsets::{EARLIEST, EARLIEST_LOCAL, LATEST, Offsets, Partitions, TopicBytes};
-use super::parameters::Parameters;
+use crate::Console;
+use crate::answer::{Answer, ApiError, Json};
+use crate::login::Caller;
+use crate::offsets::{EARLIEST, EARLIEST_LOCAL, LATEST, Offsets, Partitions, TopicBytes};
+use crate::parameters::Parameters;
 
 /// A topic of the list.
 struct Row<'a> {
@@ -30,7 +30,7 @@ struct Row<'a> {
 }
 
 /// `GET /topics?search=&sort=&order=&filter=&internal=&page=&size=`.
-pub(super) async fn list(
+pub(crate) async fn list(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
     parameters: Parameters,
@@ -43,7 +43,7 @@ pub(super) async fn list(
     let search = parameters.search();
 
     let image = console.node.image.current();
-    let access = caller.access(&console);
+    let access = caller.access(&console.node);
     let bytes = console.topic_bytes();
     let mut rows: Vec<Row<'_>> = image
         .topics()
@@ -111,7 +111,7 @@ impl Row<'_> {
 }
 
 /// `GET /topics/{name}?page=&size=&filter=`: the topic and some of its partitions.
-pub(super) async fn describe(
+pub(crate) async fn describe(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
@@ -119,7 +119,7 @@ pub(super) async fn describe(
 ) -> Answer {
     let page = parameters.page()?;
     let filter = parameters.word("filter", &["all", "trouble"])?;
-    let access = caller.access(&console);
+    let access = caller.access(&console.node);
     access.topic(Operation::Describe, &name).map_err(ApiError::plain)?;
     let image = console.node.image.current();
     let topic = image.topic_by_name(&name).ok_or_else(|| unknown_topic(&name))?;
@@ -155,7 +155,7 @@ pub(super) async fn describe(
 }
 
 /// What to say of a topic that is not there.
-pub(super) fn unknown_topic(name: &str) -> ApiError {
+pub(crate) fn unknown_topic(name: &str) -> ApiError {
     ApiError::not_found(ErrorCode::UnknownTopicOrPartition, format!("topic \"{name}\" does not exist"))
 }
 

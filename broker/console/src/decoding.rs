@@ -12,7 +12,7 @@ use ottla_wire::records::Record;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::Console;
+use crate::Console;
 
 /// Different schemas of one answer.
 const SCHEMAS_MAX: usize = 32;
@@ -28,7 +28,7 @@ type Named = (&'static str, SchemaMark);
 
 /// A key or value that names a schema.
 #[derive(Debug)]
-pub(super) struct Encoded {
+pub(crate) struct Encoded {
     /// `key` or `value`.
     side: &'static str,
     mark: SchemaMark,
@@ -38,7 +38,7 @@ pub(super) struct Encoded {
 
 impl Encoded {
     /// Those of a record, each with its bytes if it has at most `bytes_max`.
-    pub(super) fn of(record: &Record, bytes_max: usize) -> Vec<Self> {
+    pub(crate) fn of(record: &Record, bytes_max: usize) -> Vec<Self> {
         let of_side = |side, field: Option<&[u8]>, header_name: &str| {
             let header = record.headers.iter().rfind(|header| header.key == header_name);
             let (framed, rest) = match header.and_then(|header| header.value.as_deref()) {
@@ -100,7 +100,7 @@ async fn look_up(context: &BrokerContext, topic: &str, named: Named) -> (Named, 
 }
 
 /// Adds to each of `messages` what its entry in `encoded` means.
-pub(super) async fn decode(
+pub(crate) async fn decode(
     console: &Console,
     context: &BrokerContext,
     topic: &str,

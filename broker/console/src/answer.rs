@@ -4,22 +4,22 @@ use std::io;
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use ottla_admin::operations::{AdminError, Kind, NO_RIGHT_HINT};
 use ottla_registry::Refusal;
 use ottla_wire::error_code::ErrorCode;
 use serde_json::{Value, json};
 
-use super::peers::AskError;
-use crate::operations::{AdminError, Kind, NO_RIGHT_HINT};
+use crate::peers::AskError;
 
 /// Bytes of JSON in an answer. The largest ordinary one is a page of messages, with 12 MiB before they are encoded.
 const JSON_BYTES_MAX: usize = 32 << 20;
 
 /// An answer that worked.
-pub(super) type Answer = Result<Json, ApiError>;
+pub(crate) type Answer = Result<Json, ApiError>;
 
 /// One JSON document.
 #[derive(Debug)]
-pub(super) struct Json(pub(super) Value);
+pub(crate) struct Json(pub(super) Value);
 
 impl IntoResponse for Json {
     fn into_response(self) -> Response {
@@ -53,7 +53,7 @@ impl io::Write for Limited {
 
 /// Why a request was not carried out.
 #[derive(Debug)]
-pub(super) struct ApiError {
+pub(crate) struct ApiError {
     status: StatusCode,
     code: &'static str,
     message: String,
@@ -66,33 +66,33 @@ impl ApiError {
     }
 
     /// The request makes no sense; the text says which part.
-    pub(super) fn invalid(message: impl Into<String>) -> Self {
+    pub(crate) fn invalid(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, ErrorCode::InvalidRequest, message)
     }
 
     /// There is no such thing.
-    pub(super) fn not_found(code: ErrorCode, message: impl Into<String>) -> Self {
+    pub(crate) fn not_found(code: ErrorCode, message: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, code, message)
     }
 
     /// The caller must sign in.
-    pub(super) fn unauthenticated(message: impl Into<String>) -> Self {
+    pub(crate) fn unauthenticated(message: impl Into<String>) -> Self {
         Self::new(StatusCode::UNAUTHORIZED, ErrorCode::SaslAuthenticationFailed, message)
     }
 
     /// Under a name that is none of this cluster's, without a login.
-    pub(super) fn unknown_host(host: &str) -> Self {
+    pub(crate) fn unknown_host(host: &str) -> Self {
         Self {
             hint: format!(
                 "use an IP address, localhost or an advertised name, sign in, or add the name to {}",
-                crate::http::hosts::HOSTS
+                ottla_admin::http::hosts::HOSTS
             ),
             ..Self::forged(format!("'{host}' is not a known host name of this node or its cluster"))
         }
     }
 
     /// Without a login from elsewhere, where that is not wanted.
-    pub(super) fn not_from_here() -> Self {
+    pub(crate) fn not_from_here() -> Self {
         Self {
             hint: "sign in, or connect from the machine itself: 'kubectl port-forward POD 9644', 'ssh -L 9644:localhost:9644 HOST'"
                 .to_owned(),
@@ -101,27 +101,27 @@ impl ApiError {
     }
 
     /// Not from another site.
-    pub(super) fn forged(message: impl Into<String>) -> Self {
+    pub(crate) fn forged(message: impl Into<String>) -> Self {
         Self::new(StatusCode::FORBIDDEN, ErrorCode::InvalidRequest, message)
     }
 
     /// Longer than what is taken.
-    pub(super) fn too_long(message: impl Into<String>) -> Self {
+    pub(crate) fn too_long(message: impl Into<String>) -> Self {
         Self::new(StatusCode::URI_TOO_LONG, ErrorCode::InvalidRequest, message)
     }
 
     /// A body that is too large.
-    pub(super) fn too_large(message: impl Into<String>) -> Self {
+    pub(crate) fn too_large(message: impl Into<String>) -> Self {
         Self::new(StatusCode::PAYLOAD_TOO_LARGE, ErrorCode::InvalidRequest, message)
     }
 
     /// Too many at once.
-    pub(super) fn busy(message: impl Into<String>) -> Self {
+    pub(crate) fn busy(message: impl Into<String>) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, ErrorCode::RequestTimedOut, message)
     }
 
     /// This node cannot answer it.
-    pub(super) fn no_broker() -> Self {
+    pub(crate) fn no_broker() -> Self {
         Self {
             hint: "open the console of a node with process.roles=broker".to_owned(),
             ..Self::new(
@@ -133,7 +133,7 @@ impl ApiError {
     }
 
     /// Kafka's error of one part of an answer.
-    pub(super) fn of_code(code: ErrorCode, message: impl Into<String>) -> Self {
+    pub(crate) fn of_code(code: ErrorCode, message: impl Into<String>) -> Self {
         let status = match code {
             ErrorCode::UnknownTopicOrPartition | ErrorCode::GroupIdNotFound => StatusCode::NOT_FOUND,
             ErrorCode::TopicAlreadyExists | ErrorCode::NonEmptyGroup | ErrorCode::DuplicateResource => {
@@ -157,7 +157,7 @@ impl ApiError {
     }
 
     /// As [`Self::of_code`], without words of its own.
-    pub(super) fn plain(code: ErrorCode) -> Self {
+    pub(crate) fn plain(code: ErrorCode) -> Self {
         match refused(code) {
             Some(message) => Self { hint: NO_RIGHT_HINT.to_owned(), ..Self::of_code(code, message) },
             None => Self::of_code(code, format!("the request failed: {}", code.name())),
@@ -165,17 +165,17 @@ impl ApiError {
     }
 
     /// Whether the caller must sign in.
-    pub(super) fn is_unauthenticated(&self) -> bool {
+    pub(crate) fn is_unauthenticated(&self) -> bool {
         self.status == StatusCode::UNAUTHORIZED
     }
 
     /// Whether the caller lacks a right.
-    pub(super) fn is_forbidden(&self) -> bool {
+    pub(crate) fn is_forbidden(&self) -> bool {
         self.status == StatusCode::FORBIDDEN
     }
 
     /// For the message in a list of partial failures.
-    pub(super) fn message(&self) -> &str {
+    pub(crate) fn message(&self) -> &str {
         &self.message
     }
 }

@@ -8,16 +8,16 @@ use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use ottla_admin::http::{HttpCaller, incoming};
+use ottla_admin::work_threads::on_work_threads;
 use ottla_link::NodeStatus;
 use ottla_security::HttpSecurity;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
-use super::metrics_page::MetricsPage;
-use super::{HttpCaller, incoming};
-use crate::console::Console;
-use crate::work_threads::on_work_threads;
+use crate::Console;
+use crate::metrics_page::MetricsPage;
 
 /// The content type of the text format that `/metrics` answers in.
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";

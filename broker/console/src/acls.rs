@@ -6,17 +6,17 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::State;
+use ottla_admin::operations::acls;
 use ottla_api::operations::permissions;
 use ottla_proto::admin as proto;
 use ottla_wire::error_code::ErrorCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::answer::{Answer, ApiError, Json};
-use super::login::Caller;
-use super::parameters::Parameters;
-use super::{Console, body};
-use crate::operations::acls;
+use crate::answer::{Answer, ApiError, Json};
+use crate::login::Caller;
+use crate::parameters::Parameters;
+use crate::{Console, body};
 
 /// Operations in one request: more than there are. Each of them repeats the rest of the body.
 const OPERATIONS_MAX: usize = 16;
@@ -35,7 +35,7 @@ struct NewAcls {
 }
 
 /// `GET /acls?search=&page=&size=`: those with a text in the principal, the host or the resource's name.
-pub(super) async fn list(
+pub(crate) async fn list(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
     parameters: Parameters,
@@ -51,12 +51,12 @@ pub(super) async fn list(
     acls.retain(|acl| search.is_empty() || has_text(acl));
     let (acls, page) = page.cut(acls);
     let acls: Vec<Value> = acls.iter().map(shown).collect();
-    let may_alter = caller.access(&console).has_cluster(permissions::ALTER_ACLS);
+    let may_alter = caller.access(&console.node).has_cluster(permissions::ALTER_ACLS);
     Ok(Json(json!({ "acls": acls, "page": page, "may_alter": may_alter })))
 }
 
 /// `POST /acls`.
-pub(super) async fn add(
+pub(crate) async fn add(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
     body: Bytes,
@@ -83,7 +83,7 @@ pub(super) async fn add(
 }
 
 /// `DELETE /acls` with every field of one ACL as a parameter. A field that is left out must not mean "any".
-pub(super) async fn remove(
+pub(crate) async fn remove(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
     parameters: Parameters,

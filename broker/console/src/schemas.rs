@@ -18,10 +18,10 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::Console;
-use super::answer::{Answer, ApiError, Json};
-use super::login::Caller;
-use super::parameters::Parameters;
+use crate::Console;
+use crate::answer::{Answer, ApiError, Json};
+use crate::login::Caller;
+use crate::parameters::Parameters;
 
 /// Subjects of a page that are asked about at the same time.
 const AT_ONCE: usize = 16;
@@ -53,7 +53,7 @@ struct Use {
 }
 
 /// `GET /schemas?search=&id=&deleted=&page=&size=`.
-pub(super) async fn list(
+pub(crate) async fn list(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
     parameters: Parameters,
@@ -75,7 +75,7 @@ pub(super) async fn list(
 }
 
 /// `GET /schemas/{subject}?version=&against=`: by default the latest version and the one before it; `against=0` is none.
-pub(super) async fn describe(
+pub(crate) async fn describe(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
     Path(subject): Path<String>,
@@ -132,7 +132,7 @@ pub(super) async fn describe(
 }
 
 /// `GET /topics/{name}/schemas`: those that a new message would be encoded with.
-pub(super) async fn of_topic(
+pub(crate) async fn of_topic(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
     Path(topic): Path<String>,
@@ -158,8 +158,8 @@ impl<'a> Registry<'a> {
     fn new(console: &'a Console, caller: &Caller) -> Result<Self, ApiError> {
         Ok(Self {
             context: console.context()?,
-            identity: caller.identity(console)?,
-            access: caller.access(console),
+            identity: console.login.identity(caller)?,
+            access: caller.access(&console.node),
         })
     }
 

@@ -6,16 +6,16 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::State;
+use ottla_admin::operations::quotas;
 use ottla_api::operations::permissions;
 use ottla_proto::admin as proto;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::answer::{Answer, Json};
-use super::login::Caller;
-use super::parameters::Parameters;
-use super::{Console, body};
-use crate::operations::quotas;
+use crate::answer::{Answer, Json};
+use crate::login::Caller;
+use crate::parameters::Parameters;
+use crate::{Console, body};
 
 /// Names by type; `None` is the default of the type.
 type Entity = BTreeMap<String, Option<String>>;
@@ -39,7 +39,7 @@ struct Change {
 }
 
 /// `GET /quotas?search=&page=&size=`.
-pub(super) async fn list(
+pub(crate) async fn list(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
     parameters: Parameters,
@@ -56,12 +56,12 @@ pub(super) async fn list(
         all.into_iter().map(shown).filter(|quota| quota.entity.values().any(has_text)).collect();
     quotas.sort_unstable_by(|one, other| one.entity.cmp(&other.entity));
     let (quotas, page) = parameters.page()?.cut(quotas);
-    let may_alter = caller.access(&console).has_cluster(permissions::ALTER_QUOTAS);
+    let may_alter = caller.access(&console.node).has_cluster(permissions::ALTER_QUOTAS);
     Ok(Json(json!({ "quotas": quotas, "page": page, "may_alter": may_alter })))
 }
 
 /// `PUT /quotas` with `{"entity", "set", "unset", "validate_only"}`.
-pub(super) async fn alter(
+pub(crate) async fn alter(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
     body: Bytes,

@@ -14,37 +14,37 @@ use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{HeaderMap, HeaderValue, Method, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use ottla_admin::http::{BASIC_CHALLENGE, HttpCaller, sites};
+use ottla_admin::operations::TURN;
 use ottla_security::Unread;
 use ottla_security::turns::Asker;
 
-use super::answer::ApiError;
-use super::login::Caller;
-use super::peers::CALLER;
-use super::{BODY_BYTES_MAX, Console};
-use crate::http::{BASIC_CHALLENGE, HttpCaller, sites};
-use crate::operations::TURN;
+use crate::answer::ApiError;
+use crate::login::Caller;
+use crate::peers::CALLER;
+use crate::{BODY_BYTES_MAX, Console};
 
 /// Bytes of path and query.
 const ADDRESS_BYTES_MAX: usize = 4_096;
 /// Requests of the API that are carried out at once.
-pub(super) const REQUESTS_MAX: usize = 32;
+pub(crate) const REQUESTS_MAX: usize = 32;
 /// And those of one user at one address.
-pub(super) const REQUESTS_PER_CLIENT_MAX: usize = 8;
+pub(crate) const REQUESTS_PER_CLIENT_MAX: usize = 8;
 /// Requests that read messages at once.
-pub(super) const READERS_MAX: usize = 8;
+pub(crate) const READERS_MAX: usize = 8;
 /// And those of one user at one address.
-pub(super) const READERS_PER_CLIENT_MAX: usize = 2;
+pub(crate) const READERS_PER_CLIENT_MAX: usize = 2;
 /// One that does not get its turn within this time is told to come again.
 const TURN_MAX: Duration = Duration::from_secs(5);
 /// The header that a change carries; any value will do.
-pub(super) const CONSOLE_HEADER: &str = "x-ottla-console";
+pub(crate) const CONSOLE_HEADER: &str = "x-ottla-console";
 
 /// Scripts, styles and answers of this server alone; nobody may frame it; forms go nowhere.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
      connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 /// Goes around each request of the API.
-pub(super) async fn api(
+pub(crate) async fn api(
     State(console): State<Arc<Console>>,
     ConnectInfo(from): ConnectInfo<HttpCaller>,
     request: Request,
@@ -101,7 +101,7 @@ async fn hold(unread: &Arc<Unread>, client: &Asker, response: Response) -> Respo
 }
 
 /// Goes around requests that read messages.
-pub(super) async fn readers(
+pub(crate) async fn readers(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
     request: Request,
@@ -144,7 +144,7 @@ fn check_origin(headers: &HeaderMap) -> Result<(), ApiError> {
 }
 
 /// Goes around everything that the console answers.
-pub(super) async fn harden(request: Request, next: Next) -> Response {
+pub(crate) async fn harden(request: Request, next: Next) -> Response {
     let length = request.uri().path_and_query().map_or(0, |address| address.as_str().len());
     let is_api = request.uri().path().starts_with("/api/");
     let mut response = if length > ADDRESS_BYTES_MAX {

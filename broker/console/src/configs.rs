@@ -9,6 +9,7 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
+use ottla_admin::operations::configs::{self, source_name, type_name};
 use ottla_api::authorization::{Operation, Resource};
 use ottla_metadata::config::{self, ConfigKind};
 use ottla_metadata::image::BrokerId;
@@ -20,11 +21,10 @@ use ottla_wire::messages::{DescribeConfigsRequest, describe_configs_request};
 use ottla_wire::text::Text;
 use serde_json::{Value, json};
 
-use super::Console;
-use super::answer::{Answer, ApiError, Json};
-use super::login::Caller;
-use super::topic_changes::{CONFIGS_MAX, flag, object, texts};
-use crate::operations::configs::{self, source_name, type_name};
+use crate::Console;
+use crate::answer::{Answer, ApiError, Json};
+use crate::login::Caller;
+use crate::topic_changes::{CONFIGS_MAX, flag, object, texts};
 
 /// The version that tells types and documentation.
 const DESCRIBE_CONFIGS_VERSION: i16 = 4;
@@ -43,7 +43,7 @@ fn scope_of(scope: &str, name: &str) -> Result<(ConfigScope, String), ApiError> 
 }
 
 /// The properties, those that differ from the default first.
-pub(super) async fn describe(
+pub(crate) async fn describe(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
     Path((scope, name)): Path<(String, String)>,
@@ -71,7 +71,7 @@ pub(super) async fn describe(
     configs.sort_by(|one, other| {
         (one.source == "default", &one.name).cmp(&(other.source == "default", &other.name))
     });
-    let access = caller.access(&console);
+    let access = caller.access(&console.node);
     let may_alter = match scope {
         ConfigScope::Topic => access.sees_topic(Operation::AlterConfigs, &name),
         ConfigScope::Group => access.sees(Operation::AlterConfigs, Resource::Group, &name),
@@ -145,7 +145,7 @@ impl Console {
 }
 
 /// `{"set": {name: value}, "unset": [name], "validate_only"}`.
-pub(super) async fn alter(
+pub(crate) async fn alter(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
     Path((scope, name)): Path<(String, String)>,

@@ -1,16 +1,17 @@
-//! The web console and its JSON API, `/api/v1`.
+//! The web console and its JSON API, `/api/v1`, and the HTTP port that serves them beside the metrics and health checks.
 //!
-//! For metadata, the console calls the same functions as the gRPC service (`operations`), and they check the caller's rights. For
+//! For metadata, the console calls the same functions as the gRPC service ([`ottla_admin::operations`]), and they check the caller's rights. For
 //! offsets, records and groups, this module checks the caller's rights itself and then asks the brokers in the Kafka protocol.
 //! `docs/console.md` describes every path.
 //!
 //! | module | contents |
 //! |---|---|
+//! | `port`, `metrics_page` | serve the HTTP port that every node has, and build `/metrics` |
 //! | `guard` | limits, same-origin check and security headers for every request |
 //! | `login` | decides who gets in |
 //! | `parameters`, `body` | read the query string and the body, with limits |
 //! | `answer` | JSON and errors |
-//! | `assets` | the pages: files in this directory, embedded in the binary |
+//! | `assets` | the pages: files in that directory, embedded in the binary |
 //! | `peers` | connections to brokers |
 //! | `steps` | users take turns with work that keeps a thread busy |
 //! | `offsets` | first and last offsets of partitions, and their sizes |
@@ -18,6 +19,8 @@
 //! | `scan`, `filter` | reads a partition and skips what the user does not want to see |
 //! | `decoding` | turns keys and values that have a schema into JSON |
 //! | `cluster`, `topics`, `topic_changes`, `configs`, `groups`, `messages`, `produce`, `schemas`, `traffic`, `users`, `acls`, `quotas` | the API, one file for each subject |
+//!
+//! Start with [`Console::router`]. This crate uses `ottla-admin`, `ottla-rest` and the crates below it.
 
 mod acls;
 mod answer;
@@ -32,9 +35,11 @@ mod groups;
 mod guard;
 mod login;
 mod messages;
+mod metrics_page;
 mod offsets;
 mod parameters;
 mod peers;
+mod port;
 mod produce;
 mod quotas;
 mod scan;
@@ -50,6 +55,10 @@ use std::sync::{Arc, OnceLock};
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::routing::{delete, get, post, put};
+use ottla_admin::grpc::AdminService;
+use ottla_admin::http::Login;
+use ottla_admin::operations::Node;
+use ottla_admin::operations::cluster::Overview;
 use ottla_api::context::BrokerContext;
 use ottla_security::turns::Turns;
 use tokio::sync::Semaphore;
@@ -59,11 +68,8 @@ use tokio_util::task::TaskTracker;
 use self::answer::ApiError;
 use self::offsets::Sizes;
 use self::peers::Peers;
+pub use self::port::serve;
 use self::steps::Steps;
-use crate::grpc::AdminService;
-use crate::http::Login;
-use crate::operations::Node;
-use crate::operations::cluster::Overview;
 
 /// Bytes of a request's body.
 const BODY_BYTES_MAX: usize = 64 * 1024;

@@ -13,19 +13,19 @@ use ottla_proto::admin as proto;
 use ottla_proto::admin::admin_client::AdminClient;
 use serde_json::{Value, json};
 
-use super::Console;
-use super::answer::{Answer, Json};
-use super::login::Caller;
+use crate::Console;
+use crate::answer::{Answer, Json};
+use crate::login::Caller;
 
 /// A broker that does not answer within this time is left out: the next look is two seconds away.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// The handler.
-pub(super) async fn traffic(
+pub(crate) async fn traffic(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
 ) -> Answer {
-    caller.access(&console).cluster(Operation::Describe).map_err(super::answer::ApiError::plain)?;
+    caller.access(&console.node).cluster(Operation::Describe).map_err(super::answer::ApiError::plain)?;
     let node = &console.node;
     let image = node.image.current();
     let asked = image.brokers().filter(|broker| !broker.fenced).map(|broker| async move {

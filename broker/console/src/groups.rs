@@ -7,6 +7,7 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::extract::{Path, State};
 use futures_util::future::join_all;
+use ottla_admin::operations::TURN;
 use ottla_api::authorization::{Access, Operation, Resource};
 use ottla_api::context::BrokerContext;
 use ottla_api::hang_ups::outlive_caller;
@@ -20,14 +21,13 @@ use ottla_wire::messages::{DeleteGroupsRequest, ListGroupsRequest, ListGroupsRes
 use ottla_wire::text::Text;
 use serde_json::{Value, json};
 
-use super::Console;
-use super::answer::{Answer, ApiError, Json};
-use super::group_details::{self, ASSIGNED_MAX, Detail, NAME_BYTES_MAX, shortened};
-use super::login::Caller;
-use super::offsets::{LATEST, Offsets, Partitions, living};
-use super::parameters::{PAGE_SIZE_MAX, Parameters};
-use super::peers::TIMEOUT;
-use crate::operations::TURN;
+use crate::Console;
+use crate::answer::{Answer, ApiError, Json};
+use crate::group_details::{self, ASSIGNED_MAX, Detail, NAME_BYTES_MAX, shortened};
+use crate::login::Caller;
+use crate::offsets::{LATEST, Offsets, Partitions, living};
+use crate::parameters::{PAGE_SIZE_MAX, Parameters};
+use crate::peers::TIMEOUT;
 
 /// The version that tells types of groups.
 const LIST_GROUPS_VERSION: i16 = 5;
@@ -39,12 +39,12 @@ const ID_BYTES_MAX: usize = 1_024;
 
 /// A group as the broker lists it that coordinates it.
 #[derive(Debug, Clone)]
-pub(super) struct Listed {
-    pub(super) id: Text,
-    pub(super) kind: Text,
-    pub(super) state: Text,
-    pub(super) protocol: Text,
-    pub(super) coordinator: i32,
+pub(crate) struct Listed {
+    pub(crate) id: Text,
+    pub(crate) kind: Text,
+    pub(crate) state: Text,
+    pub(crate) protocol: Text,
+    pub(crate) coordinator: i32,
 }
 
 /// A group with what else is known of it.
@@ -56,7 +56,7 @@ struct Row {
 }
 
 /// `GET /groups?search=&state=&type=&sort=&order=&page=&size=`.
-pub(super) async fn list(
+pub(crate) async fn list(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
     parameters: Parameters,
@@ -68,7 +68,7 @@ pub(super) async fn list(
     let (state, kind) = (parameters.text("state"), parameters.text("type"));
 
     let context = console.context()?;
-    let access = caller.access(&console);
+    let access = caller.access(&console.node);
     let sees_all = access.has_cluster(Operation::Describe);
     let is_wanted = |group: &Listed| {
         (search.is_empty() || group.id.to_lowercase().contains(&search))
@@ -239,14 +239,14 @@ fn coordinator(context: &BrokerContext, id: &str) -> Option<i32> {
 }
 
 /// `GET /groups/{id}?page=&size=`: its members, and a page of the partitions that it has committed in.
-pub(super) async fn describe(
+pub(crate) async fn describe(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
     parameters: Parameters,
 ) -> Answer {
     let page = parameters.page()?;
-    let access = caller.access(&console);
+    let access = caller.access(&console.node);
     check_id(&id)?;
     access.group(Operation::Describe, &id).map_err(ApiError::plain)?;
     let context = console.context()?;
@@ -318,13 +318,13 @@ fn check_id(id: &str) -> Result<(), ApiError> {
 }
 
 /// `DELETE /groups/{id}`: a group without members, with its offsets.
-pub(super) async fn delete(
+pub(crate) async fn delete(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
 ) -> Answer {
     check_id(&id)?;
-    caller.access(&console).group(Operation::Delete, &id).map_err(ApiError::plain)?;
+    caller.access(&console.node).group(Operation::Delete, &id).map_err(ApiError::plain)?;
     let context = console.context()?;
     if context.groups.partition_of(&id).is_none() {
         // Nobody has ever committed or joined: there is not even a place for groups.
@@ -349,4 +349,4 @@ pub(super) async fn delete(
 }
 
 /// Details by group.
-pub(super) type Details = HashMap<Text, Detail>;
+pub(crate) type Details = HashMap<Text, Detail>;

@@ -5,26 +5,26 @@ use std::sync::Arc;
 
 use axum::Extension;
 use axum::extract::{Path, State};
+use ottla_admin::operations::quorum;
 use ottla_api::authorization::Operation;
 use ottla_metadata::image::BrokerId;
 use ottla_proto::admin as proto;
 use ottla_wire::error_code::ErrorCode;
 use serde_json::{Value, json};
 
-use super::Console;
-use super::answer::{Answer, ApiError, Json};
-use super::login::Caller;
-use crate::operations::quorum;
+use crate::Console;
+use crate::answer::{Answer, ApiError, Json};
+use crate::login::Caller;
 
 /// Partitions of each kind of trouble that are named; all are counted.
 const NAMED_MAX: usize = 50;
 
 /// `GET /session`: who asks, and what may be offered to them.
-pub(super) async fn session(
+pub(crate) async fn session(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
 ) -> Answer {
-    let access = caller.access(&console);
+    let access = caller.access(&console.node);
     Ok(Json(json!({
         "principal": caller.principal.to_string(),
         "signed_in": caller.is_known,
@@ -41,12 +41,12 @@ pub(super) async fn session(
 }
 
 /// `GET /cluster`: the map.
-pub(super) async fn cluster(
+pub(crate) async fn cluster(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
 ) -> Answer {
     let reply = console.overview().await?;
-    let sees_trouble = caller.access(&console).has_cluster(Operation::Describe);
+    let sees_trouble = caller.access(&console.node).has_cluster(Operation::Describe);
     let named = |partitions: &[proto::PartitionRef]| {
         let name = |one: &proto::PartitionRef| json!({ "topic": one.topic, "partition": one.partition });
         json!({
@@ -117,7 +117,7 @@ fn shown(broker: &proto::Broker) -> Value {
 }
 
 /// `GET /quorum`: the controllers.
-pub(super) async fn quorum(
+pub(crate) async fn quorum(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
 ) -> Answer {
@@ -142,7 +142,7 @@ pub(super) async fn quorum(
 }
 
 /// `GET /brokers/{id}`: one broker with its disks.
-pub(super) async fn broker(
+pub(crate) async fn broker(
     State(console): State<Arc<Console>>,
     Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
@@ -153,7 +153,7 @@ pub(super) async fn broker(
     let found = reply.brokers.iter().find(|broker| broker.id == id).ok_or_else(unknown)?;
     let mut answer = shown(found);
     answer["is_controller"] = json!(console.node.controller.leader_id() == id);
-    let (directories, error) = if caller.access(&console).cluster(Operation::Describe).is_err() {
+    let (directories, error) = if caller.access(&console.node).cluster(Operation::Describe).is_err() {
         (None, Some("to see the disks, you need the Describe permission on the cluster".to_owned()))
     } else {
         match console.disks(id).await {

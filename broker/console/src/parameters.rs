@@ -6,7 +6,7 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use serde_json::{Value, json};
 
-use super::answer::ApiError;
+use crate::answer::ApiError;
 
 /// Parameters in one query.
 const PARAMETERS_MAX: usize = 16;
@@ -15,20 +15,20 @@ const VALUE_BYTES_MAX: usize = 1_024;
 /// Items of a page when none are asked for.
 const PAGE_SIZE: usize = 50;
 /// Items of a page at most.
-pub(super) const PAGE_SIZE_MAX: usize = 200;
+pub(crate) const PAGE_SIZE_MAX: usize = 200;
 /// Pages are numbered from 1 up to this.
 const PAGE_MAX: usize = 1_000_000;
 
 /// What a request asks for beside its path.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Parameters(BTreeMap<String, String>);
+pub(crate) struct Parameters(BTreeMap<String, String>);
 
 /// A part of a longer list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Page {
+pub(crate) struct Page {
     /// From 1.
-    pub(super) number: usize,
-    pub(super) size: usize,
+    pub(crate) number: usize,
+    pub(crate) size: usize,
 }
 
 impl<S: Sync> FromRequestParts<S> for Parameters {
@@ -41,7 +41,7 @@ impl<S: Sync> FromRequestParts<S> for Parameters {
 
 impl Parameters {
     /// Parses `name=value&…` and decodes `%` and `+`. A repeated name is refused, because we would have to guess which one counts.
-    pub(super) fn parse(query: Option<&str>) -> Result<Self, ApiError> {
+    pub(crate) fn parse(query: Option<&str>) -> Result<Self, ApiError> {
         let mut found = BTreeMap::new();
         for pair in query.unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
@@ -60,17 +60,17 @@ impl Parameters {
     }
 
     /// A text that is not empty.
-    pub(super) fn text(&self, name: &str) -> Option<&str> {
+    pub(crate) fn text(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str).filter(|text| !text.is_empty())
     }
 
     /// The text to search for, in lower case; empty if there is none.
-    pub(super) fn search(&self) -> String {
+    pub(crate) fn search(&self) -> String {
         self.text("search").unwrap_or_default().to_lowercase()
     }
 
     /// Whether `name` is `true`.
-    pub(super) fn flag(&self, name: &str) -> Result<bool, ApiError> {
+    pub(crate) fn flag(&self, name: &str) -> Result<bool, ApiError> {
         match self.text(name) {
             None | Some("false") => Ok(false),
             Some("true") => Ok(true),
@@ -79,7 +79,7 @@ impl Parameters {
     }
 
     /// A whole number within bounds.
-    pub(super) fn number(&self, name: &str, least: i64, most: i64) -> Result<Option<i64>, ApiError> {
+    pub(crate) fn number(&self, name: &str, least: i64, most: i64) -> Result<Option<i64>, ApiError> {
         let Some(text) = self.text(name) else { return Ok(None) };
         let number = text.parse::<i64>().ok().filter(|number| (least..=most).contains(number));
         let wrong = || ApiError::invalid(format!("\"{name}\" must be a whole number from {least} to {most}"));
@@ -87,7 +87,7 @@ impl Parameters {
     }
 
     /// One of some words; the first when there is none.
-    pub(super) fn word<'a>(&self, name: &str, words: &[&'a str]) -> Result<&'a str, ApiError> {
+    pub(crate) fn word<'a>(&self, name: &str, words: &[&'a str]) -> Result<&'a str, ApiError> {
         let wrong = || ApiError::invalid(format!("\"{name}\" must be one of: {}", words.join(", ")));
         match self.text(name) {
             None => words.first().copied().ok_or_else(wrong),
@@ -96,7 +96,7 @@ impl Parameters {
     }
 
     /// `page` and `size`.
-    pub(super) fn page(&self) -> Result<Page, ApiError> {
+    pub(crate) fn page(&self) -> Result<Page, ApiError> {
         let number = |name, default: usize, most: usize| {
             let found = self.number(name, 1, i64::try_from(most).unwrap_or(i64::MAX))?;
             Ok::<_, ApiError>(found.and_then(|number| usize::try_from(number).ok()).unwrap_or(default))
@@ -113,7 +113,7 @@ impl Page {
     }
 
     /// Takes the page out of a list, and describes it: `{"page", "size", "pages", "total"}`.
-    pub(super) fn cut<T>(self, items: Vec<T>) -> (Vec<T>, Value) {
+    pub(crate) fn cut<T>(self, items: Vec<T>) -> (Vec<T>, Value) {
         let total = items.len();
         let page = self.clamped(total);
         let first = (page.number - 1) * page.size;

@@ -14,44 +14,44 @@ use ottla_wire::messages::{
 use ottla_wire::text::Text;
 use parking_lot::Mutex;
 
-use super::Console;
-use super::peers::AskError;
+use crate::Console;
+use crate::peers::AskError;
 
 /// A version of ListOffsets that names topics and knows of leader epochs.
 const LIST_OFFSETS_VERSION: i16 = 8;
 /// The version of DescribeLogDirs that tells of the disk.
 const LOG_DIRS_VERSION: i16 = 4;
 /// Kafka's names of the ends.
-pub(super) const LATEST: i64 = -1;
-pub(super) const EARLIEST: i64 = -2;
-pub(super) const EARLIEST_LOCAL: i64 = -4;
+pub(crate) const LATEST: i64 = -1;
+pub(crate) const EARLIEST: i64 = -2;
+pub(crate) const EARLIEST_LOCAL: i64 = -4;
 /// How old the sizes in lists of topics may be before they are asked for again.
 const SIZES_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// Partitions of topics.
-pub(super) type Partitions = BTreeMap<Text, Vec<i32>>;
+pub(crate) type Partitions = BTreeMap<Text, Vec<i32>>;
 /// An offset for each partition whose leader answered.
-pub(super) type Offsets = HashMap<(Text, i32), i64>;
+pub(crate) type Offsets = HashMap<(Text, i32), i64>;
 
 /// Bytes of topics: all replicas together.
-pub(super) type TopicBytes = HashMap<Text, i64>;
+pub(crate) type TopicBytes = HashMap<Text, i64>;
 
 /// What a broker's log directories hold together, and their disks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Disks {
-    pub(super) directories: usize,
+pub(crate) struct Disks {
+    pub(crate) directories: usize,
     /// Directories that failed.
-    pub(super) failed: usize,
-    pub(super) log_bytes: i64,
+    pub(crate) failed: usize,
+    pub(crate) log_bytes: i64,
     /// Of the disks; two directories on one disk tell of the same bytes, which are counted once.
-    pub(super) total_bytes: i64,
-    pub(super) free_bytes: i64,
+    pub(crate) total_bytes: i64,
+    pub(crate) free_bytes: i64,
 }
 
 /// Sizes of all topics as they were last asked for. A list is answered from these, and a newer look begins behind it: a page
 /// does not wait for the slowest broker.
 #[derive(Debug, Default)]
-pub(super) struct Sizes {
+pub(crate) struct Sizes {
     known: Mutex<Known>,
 }
 
@@ -65,7 +65,7 @@ struct Known {
 
 impl Console {
     /// Offsets by time stamp (or [`LATEST`], [`EARLIEST`]); partitions without an answer are left out.
-    pub(super) async fn offsets_at(
+    pub(crate) async fn offsets_at(
         &self,
         context: &Arc<BrokerContext>,
         wanted: &Partitions,
@@ -75,7 +75,7 @@ impl Console {
     }
 
     /// As [`Self::offsets_at`]; `committed`: up to the first record of a transaction that is still open.
-    pub(super) async fn offsets_for(
+    pub(crate) async fn offsets_for(
         &self,
         context: &Arc<BrokerContext>,
         wanted: &Partitions,
@@ -118,7 +118,7 @@ impl Console {
     }
 
     /// What brokers say of their log directories; topics: `None` means all.
-    pub(super) async fn log_directories(
+    pub(crate) async fn log_directories(
         &self,
         context: &Arc<BrokerContext>,
         brokers: &[i32],
@@ -141,13 +141,13 @@ impl Console {
     }
 
     /// Bytes of every topic, some seconds old; `None`: not known yet.
-    pub(super) fn topic_bytes(self: &Arc<Self>) -> Option<Arc<TopicBytes>> {
+    pub(crate) fn topic_bytes(self: &Arc<Self>) -> Option<Arc<TopicBytes>> {
         self.keep_looking_at_sizes();
         self.sizes.known.lock().bytes.clone()
     }
 
     /// The disks of every broker that answered, as old as the sizes of topics.
-    pub(super) fn broker_disks(self: &Arc<Self>) -> BTreeMap<i32, Disks> {
+    pub(crate) fn broker_disks(self: &Arc<Self>) -> BTreeMap<i32, Disks> {
         self.keep_looking_at_sizes();
         self.sizes.known.lock().disks.clone()
     }
@@ -200,12 +200,12 @@ impl Disks {
 }
 
 /// Brokers that can be asked.
-pub(super) fn living(image: &MetadataImage) -> Vec<i32> {
+pub(crate) fn living(image: &MetadataImage) -> Vec<i32> {
     image.brokers().filter(|broker| !broker.fenced).map(|broker| broker.id.0).collect()
 }
 
 /// The same partitions, by who leads them; those without a leader are left out.
-pub(super) fn by_leader(image: &MetadataImage, wanted: &Partitions) -> BTreeMap<i32, Partitions> {
+pub(crate) fn by_leader(image: &MetadataImage, wanted: &Partitions) -> BTreeMap<i32, Partitions> {
     let mut found: BTreeMap<i32, Partitions> = BTreeMap::new();
     for (name, partitions) in wanted {
         let Some(topic) = image.topic_by_name(name) else { continue };

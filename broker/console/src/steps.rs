@@ -2,10 +2,10 @@
 
 use ottla_security::turns::{Asker, Turns};
 
-use super::peers::CALLER;
+use crate::peers::CALLER;
 
 /// See the module.
-pub(super) struct Steps(Turns);
+pub(crate) struct Steps(Turns);
 
 impl Default for Steps {
     fn default() -> Self {
@@ -15,7 +15,7 @@ impl Default for Steps {
 
 impl Steps {
     /// Runs the work in a turn of this task's caller, while other threads take over the tasks of this one.
-    pub(super) async fn compute<T>(&self, work: impl FnOnce() -> T) -> T {
+    pub(crate) async fn compute<T>(&self, work: impl FnOnce() -> T) -> T {
         let caller = CALLER.try_with(Asker::clone).unwrap_or_default();
         // Nobody closes the semaphores, so this does not fail.
         let _turn = self.0.take(&caller).await;
