@@ -25,7 +25,7 @@ pub struct Client {
     pub principal: Arc<Principal>,
     /// It has not shown yet who it is, and has to: only ApiVersions is answered.
     pub is_signing_in: bool,
-    /// It has fetched as a follower: brokers are not held to quotas of clients.
+    /// It has fetched as a follower, or asked a share coordinator: brokers are not held to quotas of clients.
     pub is_broker: bool,
     /// It is a broker that asks on behalf of its clients, for example to write markers.
     pub asks_for_others: bool,

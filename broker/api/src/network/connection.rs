@@ -34,7 +34,7 @@ use super::frame_reader::{FrameError, FrameReader};
 use super::in_flight::{Arrived, Asked, InFlight, is_steady};
 use super::large_requests::{is_large, is_of, large_turn};
 use super::late_requests::LateRequests;
-use super::pace::{Pace, Place, TURN_MAX};
+use super::pace::{Pace, Place, TURN_MAX, is_share_state};
 use super::request_clock::RequestClock;
 use super::stream::{Stream, WriteSide};
 use super::writer::Outbox;
@@ -262,6 +262,15 @@ enum Turn {
     Over(Place),
 }
 
+impl Turn {
+    /// Goes on after the check for a late request. A second wait in the queue could be long enough to need another check, and so on.
+    fn resume(&mut self) {
+        if let Self::Over(place) = self {
+            *self = Self::Granted(std::mem::take(place));
+        }
+    }
+}
+
 /// How a connection went on that holds memory.
 struct Stall {
     since: Instant,
@@ -299,6 +308,7 @@ impl Connection {
                 if self.late.has_client_left(&mut self.reader, &mut read_side).await? {
                     return Err(Ending::Late);
                 }
+                self.turn.resume();
                 active_at = Instant::now();
                 continue;
             }
@@ -581,6 +591,10 @@ impl Connection {
             }
             if self.reader.has_frame() {
                 let now = *began.get_or_insert_with(Instant::now);
+                if api.is_some_and(is_share_state) && !self.client.is_broker && self.authentication.is_done()
+                {
+                    self.client.is_broker = (self.context.may_replicate)(&self.client);
+                }
                 if !any
                     && matches!(self.turn, Turn::Free)
                     && !self.client.is_broker

@@ -14,6 +14,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, OptionFuture};
 use ottla_security::Principal;
 use ottla_security::turns::Asker;
+use ottla_wire::api::ApiKey;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
@@ -26,6 +27,19 @@ const LONG_TURN: Duration = Duration::from_micros(200);
 const QUEUEING_MS: u64 = 100;
 /// A client with no more connections than this never queues up.
 const FEW_CONNECTIONS: usize = 16;
+
+/// A broker does not queue up with these requests. Each is about one partition, and its client has already waited for a turn at that
+/// broker. One user can keep hundreds of connections busy with them, and all that the broker asks for others would wait behind those.
+pub(super) fn is_share_state(api: i16) -> bool {
+    const ALL: [ApiKey; 5] = [
+        ApiKey::InitializeShareGroupState,
+        ApiKey::ReadShareGroupState,
+        ApiKey::WriteShareGroupState,
+        ApiKey::DeleteShareGroupState,
+        ApiKey::ReadShareGroupStateSummary,
+    ];
+    ALL.iter().any(|key| key.code() == api)
+}
 
 /// The queues of one connection.
 pub(super) struct Pace {

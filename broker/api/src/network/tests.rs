@@ -32,6 +32,8 @@ use crate::quotas::{QuotaWindows, Quotas};
 use crate::{Answer, Client, FileRange, Response};
 
 const PATIENCE: Duration = Duration::from_secs(10);
+/// The client at 127.0.0.x that has the rights of a broker.
+const BROKER_HOST: u8 = 91;
 
 /// An authority and what it issues, as PEM.
 struct Authority(CertifiedIssuer<'static, KeyPair>);
@@ -131,7 +133,7 @@ impl Server {
         let address = listener.local_address().unwrap();
         let context = Arc::new(ConnectionContext {
             handler,
-            may_replicate: Box::new(|_| false),
+            may_replicate: Box::new(|client| *client.host == format!("127.0.0.{BROKER_HOST}")),
             times: None,
             listener: "TEST".into(),
             security: Arc::clone(&security),
@@ -637,4 +639,64 @@ async fn an_answer_does_not_send_a_large_request_to_the_back_of_its_queue() {
     first.read_u8().await.unwrap();
     drop(turn);
     assert_eq!(tokio::time::timeout(PATIENCE, lengths.recv()).await.unwrap(), Some(FIRST));
+}
+
+/// Makes the connections from 127.0.0.x queue up, for as long as the result is kept.
+fn crowd(host: u8) -> Vec<pace::Pace> {
+    let of_host = |_| pace::Pace::of(&Principal::anonymous(), [127, 0, 0, host].into());
+    let (all, now): (Vec<_>, _) = ((0..20).map(of_host).collect(), tokio::time::Instant::now());
+    all[0].note_turn(now, now + Duration::from_secs(600));
+    all
+}
+
+/// Answers each request with one byte.
+async fn one_byte_server() -> Server {
+    let handler: Handler = Arc::new(|_: &mut Client, _| {
+        let mut encoder = Encoder::new();
+        encoder.i8(1);
+        Answer::Ready(encoder.finish().into())
+    });
+    Server::start(SecurityProtocol::Plaintext, &properties(&[]), handler).await
+}
+
+async fn send_from(host: u8, api: u8, server: &Server) -> TcpStream {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, host], 0).into()).unwrap();
+    let mut stream = socket.connect(server.address).await.unwrap();
+    stream.write_all(&empty_request(api)).await.unwrap();
+    stream
+}
+
+#[tokio::test]
+async fn a_change_that_has_waited_long_for_its_turn_is_checked_and_does_not_wait_again() {
+    const OFFSET_COMMIT: u8 = 8;
+    let (server, crowd) = (one_byte_server().await, crowd(90));
+    let ahead = crowd[0].place().await;
+    let mut patient = send_from(90, OFFSET_COMMIT, &server).await;
+    let mut given_up = send_from(90, OFFSET_COMMIT, &server).await;
+    tokio::time::sleep(late_requests::PAUSE_MIN * 3 / 2).await;
+    given_up.shutdown().await.unwrap();
+    drop(ahead);
+    let _behind = crowd[0].place().await;
+    assert_eq!(tokio::time::timeout(PATIENCE, patient.read_u8()).await.unwrap().unwrap(), 1);
+    tokio::time::timeout(PATIENCE, given_up.read_u8()).await.unwrap().unwrap_err();
+}
+
+#[tokio::test]
+async fn only_a_broker_skips_its_queue_and_only_for_share_states() {
+    const METADATA: u8 = 3;
+    const SHARE_STATES: std::ops::RangeInclusive<u8> = 83..=87;
+    let (server, crowds) = (one_byte_server().await, [crowd(BROKER_HOST), crowd(92)]);
+    let _ahead = (crowds[0][0].place().await, crowds[1][0].place().await);
+    let queued = [
+        send_from(BROKER_HOST, METADATA, &server).await,
+        send_from(92, *SHARE_STATES.start(), &server).await,
+    ];
+    for api in SHARE_STATES {
+        let mut stream = send_from(BROKER_HOST, api, &server).await;
+        tokio::time::timeout(PATIENCE, stream.read_u8()).await.unwrap().unwrap();
+    }
+    for mut stream in queued {
+        assert!(stream.read_u8().now_or_never().is_none());
+    }
 }
