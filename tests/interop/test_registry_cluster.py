@@ -206,7 +206,7 @@ def is_relayed(port, api_key, body):
 
 
 def test_only_brokers_can_speak_in_the_name_of_a_client(pytestconfig):
-    metadata, list_groups = (3, bytes(4)), (16, b"")
+    metadata, alter_client_quotas = (3, bytes(4)), (49, bytes(5))
     cluster, (outside,) = Nodes("ottla", 1, pytestconfig.getoption("--ottla"), "rules"), servers.free_ports(1)
     listeners = f"PLAINTEXT://127.0.0.1:{cluster.kafka[0]},OUTSIDE://127.0.0.1:{outside}"
     cluster.properties |= {
@@ -216,7 +216,8 @@ def test_only_brokers_can_speak_in_the_name_of_a_client(pytestconfig):
     }
     with cluster:
         assert is_relayed(cluster.kafka[0], *metadata)
-        assert not is_relayed(cluster.kafka[0], *list_groups)
+        assert call(cluster.kafka[0], 49, 0, bytes(5)) != b"", "the request is valid when a client sends it itself"
+        assert not is_relayed(cluster.kafka[0], *alter_client_quotas)
         assert not is_relayed(outside, *metadata)
     without_rights = {"allow.everyone.if.no.acl.found": "false", "super.users": "User:admin"}
     with Nodes("ottla", 1, pytestconfig.getoption("--ottla"), "rules", **without_rights) as cluster:
