@@ -4,8 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Where requests are served.
-const REACHED_BY_CLIENTS: [&str; 5] =
-    ["admin/src", "api/src", "handlers/src", "coordinator_runtime/src", "security/src"];
+const REACHED_BY_CLIENTS: [&str; 6] =
+    ["admin/src", "api/src", "console/src", "handlers/src", "coordinator_runtime/src", "security/src"];
 
 /// Lines without a limit, by their texts.
 const UNLIMITED: [&str; 14] = [
