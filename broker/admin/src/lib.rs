@@ -6,7 +6,7 @@
 //! | [`grpc`] | the gRPC services for the `ottla` command |
 //! | [`http`] | the connections of the HTTP ports, and their login |
 //! | [`registry`] | the HTTP side of the schema registry |
-//! | [`work_threads`] | moves slow requests away from the threads that answer health checks |
+//! | [`work_threads`] | runs slow requests on other threads, so health checks do not wait |
 //!
 //! Start with `operations/mod.rs`. This crate uses `ottla-api` and the crates below it.
 

@@ -28,6 +28,11 @@ tokio::task_local! {
     pub(crate) static CALLER: Asker;
 }
 
+/// Whose turns this task takes. Work outside a request has no caller, and all of it counts as one client.
+pub(crate) fn caller() -> Asker {
+    CALLER.try_with(Asker::clone).unwrap_or_default()
+}
+
 /// By broker, each with the address that it leads to.
 type Idle = HashMap<i32, Vec<(String, Peer)>>;
 
@@ -58,7 +63,7 @@ impl Peers {
         request: &R,
         version: i16,
     ) -> Result<R::Response, AskError> {
-        let caller = CALLER.try_with(Asker::clone).unwrap_or_default();
+        let caller = caller();
         let (peers, context, request) = (self.clone(), Arc::clone(context), request.clone());
         let exchange = Box::pin(async move { peers.ask(&context, broker, &request, version).await });
         let answer = outlive_caller(TURN.try_with(Arc::clone).ok(), on_behalf_of(caller, exchange)).await;

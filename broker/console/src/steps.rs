@@ -1,8 +1,8 @@
 //! Runs work that keeps a thread busy: decompressing, decoding and hashing. One request can queue many long steps, so users take turns.
 
-use ottla_security::turns::{Asker, Turns};
+use ottla_security::turns::Turns;
 
-use crate::peers::CALLER;
+use crate::peers::caller;
 
 /// See the module.
 pub(crate) struct Steps(Turns);
@@ -16,9 +16,8 @@ impl Default for Steps {
 impl Steps {
     /// Runs the work in a turn of this task's caller, while other threads take over the tasks of this one.
     pub(crate) async fn compute<T>(&self, work: impl FnOnce() -> T) -> T {
-        let caller = CALLER.try_with(Asker::clone).unwrap_or_default();
         // Nobody closes the semaphores, so this does not fail.
-        let _turn = self.0.take(&caller).await;
+        let _turn = self.0.take(&caller()).await;
         tokio::task::block_in_place(work)
     }
 }
@@ -26,8 +25,10 @@ impl Steps {
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt;
+    use ottla_security::turns::Asker;
 
     use super::*;
+    use crate::peers::CALLER;
 
     #[test]
     fn a_user_has_one_step_at_a_time_and_leaves_another_to_others() {
