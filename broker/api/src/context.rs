@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
+use ottla_coordinator_runtime::client_memory::CoordinatorsMemory;
 use ottla_coordinator_runtime::groups::GroupService;
 use ottla_coordinator_runtime::peers::Peers;
 use ottla_coordinator_runtime::schemas::{SchemaFoundation, SchemaService};
@@ -71,6 +72,8 @@ pub struct BrokerContext {
     pub transactions: Arc<TransactionService>,
     /// Coordinators of share groups, and their partitions.
     pub share: Arc<ShareService>,
+    /// The memory that these coordinators share.
+    pub coordinators_memory: Arc<CoordinatorsMemory>,
     /// The schema registry.
     pub schemas: Arc<SchemaService>,
     /// Where requests to it wait.
@@ -136,9 +139,11 @@ impl BrokerContext {
         let controller = options.controller.clone();
         let image = options.image.clone();
         let metrics = Arc::new(Metrics::new());
+        let coordinators_memory = CoordinatorsMemory::new(options.coordinators_memory_bytes);
         let groups = GroupService::new(
             options.groups.clone(),
             Arc::clone(&replicas),
+            &coordinators_memory,
             tasks.clone(),
             stop.child_token(),
         );
@@ -150,6 +155,7 @@ impl BrokerContext {
                 groups: Arc::clone(&groups),
                 producer_ids: Arc::clone(&producer_ids),
                 grant: Arc::clone(&grant),
+                memory: Arc::clone(&coordinators_memory),
                 tasks: tasks.clone(),
                 stopping: stop.child_token(),
             },
@@ -161,6 +167,7 @@ impl BrokerContext {
                 controller: controller.clone(),
                 state_topic: new_topic(&options.properties, SHARE_GROUP_STATE),
                 properties: Arc::clone(&options.properties),
+                memory: Arc::clone(&coordinators_memory),
                 tasks: tasks.clone(),
                 stopping: stop.child_token(),
             },
@@ -180,6 +187,7 @@ impl BrokerContext {
             Arc::clone(&security),
         );
         Self {
+            coordinators_memory,
             producer_ids,
             image,
             replicas,

@@ -55,6 +55,8 @@ pub struct BrokerOptions {
     pub transactions: TransactionOptions,
     /// Share groups.
     pub share: ShareOptions,
+    /// `ottla.coordinators.memory.bytes`, or what its default comes to on this node.
+    pub coordinators_memory_bytes: usize,
     /// Replicas, replication, log directories.
     pub replica: ReplicaOptions,
     /// Static properties of this node that brokers and topics take defaults from, by Kafka's names.

@@ -4,9 +4,12 @@
 //! Each counts against one client. One client can use half of the memory and one user three quarters, so that they do not keep out all
 //! others. That alone is not enough: the log does not say whose its entries are, so after a load the same user could take the rest. The
 //! last quarter is therefore only for users that have little compared with what is free.
+//!
+//! The limits of all kinds together are more than a node should use, so they are also parts of one [`CoordinatorsMemory`].
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ottla_wire::text::Text;
 use parking_lot::Mutex;
@@ -25,6 +28,39 @@ const LOW: usize = 1_024;
 /// A table by name can always keep room for so many, so that a few names that come and go cause no allocations.
 const ROOM_KEPT: usize = 64;
 
+/// The memory of all kinds together (`ottla.coordinators.memory.bytes`).
+///
+/// Its last quarter is for users that have little of the kind that they ask for. So a user with many offsets can still join its groups
+/// after somebody else has filled the rest.
+#[derive(Debug)]
+pub struct CoordinatorsMemory {
+    max_bytes: usize,
+    needed_bytes: AtomicUsize,
+}
+
+impl CoordinatorsMemory {
+    /// Nothing is needed yet.
+    pub fn new(max_bytes: usize) -> Arc<Self> {
+        Arc::new(Self { max_bytes, needed_bytes: AtomicUsize::new(0) })
+    }
+
+    /// What all need now, and what they may need, in bytes.
+    pub fn needed_and_max(&self) -> (usize, usize) {
+        (self.needed_bytes.load(Ordering::Relaxed), self.max_bytes)
+    }
+
+    /// The memory for one kind. `of` names its entries and its limit in the log.
+    pub(crate) fn part(self: &Arc<Self>, of: &'static str, max_bytes: usize) -> Arc<ClientMemory> {
+        Arc::new(ClientMemory { of, max_bytes, needed: Mutex::default(), whole: Arc::clone(self) })
+    }
+
+    /// What a user may need more of a kind of which it has `own_bytes`.
+    fn left(&self, own_bytes: usize) -> usize {
+        let (needed_bytes, max_bytes) = self.needed_and_max();
+        room(max_bytes.saturating_sub(needed_bytes), max_bytes / RESERVE, own_bytes)
+    }
+}
+
 /// The memory of all groups here, or of all transactional ids.
 #[derive(Debug)]
 pub struct ClientMemory {
@@ -32,6 +68,7 @@ pub struct ClientMemory {
     of: &'static str,
     max_bytes: usize,
     needed: Mutex<Needed>,
+    whole: Arc<CoordinatorsMemory>,
 }
 
 #[derive(Debug, Default)]
@@ -52,9 +89,10 @@ impl Need {
 }
 
 impl ClientMemory {
-    /// Nothing is needed yet. `of` names the entries and the limit in the log.
+    /// A kind that has only its own limit.
+    #[cfg(test)]
     pub(crate) fn new(of: &'static str, max_bytes: usize) -> Arc<Self> {
-        Arc::new(Self { of, max_bytes, needed: Mutex::default() })
+        CoordinatorsMemory::new(usize::MAX).part(of, max_bytes)
     }
 
     /// What all need now, and what they may need, in bytes.
@@ -64,7 +102,7 @@ impl ClientMemory {
 
     /// What they may need more because of a client.
     fn left(&self, client: Option<&Asker>) -> usize {
-        let left = {
+        let (of_kind, of_whole) = {
             let needed = self.needed.lock();
             let usage = &needed.usage;
             let (own, of_user) =
@@ -73,28 +111,22 @@ impl ClientMemory {
                 room(self.max_bytes.saturating_sub(needed.bytes), self.max_bytes / RESERVE, of_user);
             let free_for_user = user_share(self.max_bytes).saturating_sub(of_user);
             let of_share = room(free_for_user, self.max_bytes / USER_RESERVE, own);
-            of_node.min(of_share).min((self.max_bytes / 2).saturating_sub(own))
+            (of_node.min(of_share).min((self.max_bytes / 2).saturating_sub(own)), self.whole.left(of_user))
         };
-        if left <= self.max_bytes / LOW {
-            static FULL: LogLimit = LogLimit::of_troubles();
-            if let Some(left_out) = FULL.line(&(self.of, client)) {
-                let (needed_bytes, max_bytes) = self.needed_and_max();
-                let of = self.of;
-                tracing::warn!(
-                    client = client.map(tracing::field::display),
-                    needed_bytes,
-                    max_bytes,
-                    left_out,
-                    "there is almost no memory left for {of} of this client"
-                );
-            }
+        if of_kind <= self.max_bytes / LOW {
+            warn_of_little_left(self.of, client, self.needed_and_max());
+        } else if of_whole <= self.whole.max_bytes / LOW {
+            const ALL: &str = "groups and transactions (ottla.coordinators.memory.bytes)";
+            warn_of_little_left(ALL, client, self.whole.needed_and_max());
         }
-        left
+        of_kind.min(of_whole)
     }
 
     fn replace(&self, before: &Need, after: &Need) {
         let mut needed = self.needed.lock();
         needed.bytes = needed.bytes - before.bytes + after.bytes;
+        // The addition wraps, so it also subtracts.
+        self.whole.needed_bytes.fetch_add(after.bytes.wrapping_sub(before.bytes), Ordering::Relaxed);
         if let Some(client) = &after.client {
             needed.usage.add(client, after.bytes);
         }
@@ -110,6 +142,19 @@ impl ClientMemory {
             self.replace(&Need::NONE, &need);
             Taken { all: Arc::clone(self), need }
         })
+    }
+}
+
+fn warn_of_little_left(of: &'static str, client: Option<&Asker>, (needed_bytes, max_bytes): (usize, usize)) {
+    static FULL: LogLimit = LogLimit::of_troubles();
+    if let Some(left_out) = FULL.line(&(of, client)) {
+        tracing::warn!(
+            client = client.map(tracing::field::display),
+            needed_bytes,
+            max_bytes,
+            left_out,
+            "there is almost no memory left for {of} of this client"
+        );
     }
 }
 
@@ -286,6 +331,28 @@ mod tests {
         }
         assert!((MAX / 10 * 7..=MAX / 4 * 3).contains(&all.needed_and_max().0));
         assert!(shard.left(Some(&Asker::named("bob"))) >= MAX / RESERVE / LITTLE);
+    }
+
+    #[test]
+    fn a_user_that_fills_every_kind_stays_within_the_whole_and_leaves_room_in_each() {
+        const MAX: usize = 1 << 30;
+        let whole = CoordinatorsMemory::new(MAX);
+        let mut kinds = [MAX, MAX / 2, MAX / 2, MAX / 2, MAX / 4]
+            .map(|max_bytes| ShardMemory::new(&whole.part("tests", max_bytes)));
+        let (bob, eve) = (Asker::named("bob"), Principal::user("eve"));
+        kinds[0].note(needs("bob", MAX / 10), Some(&bob));
+        for host in 0..250 {
+            let client = Asker::new(&eve, [10, 0, 0, host].into());
+            for kind in &mut kinds {
+                kind.note(needs(&host.to_string(), kind.left(Some(&client))), Some(&client));
+            }
+        }
+        assert!((MAX / 4 * 3..MAX / 8 * 7).contains(&whole.needed_and_max().0));
+        // What Bob has of the first kind does not count against him in the others.
+        assert!(kinds[1..].iter().all(|kind| kind.left(Some(&bob)) > 8 << 20));
+        assert!(kinds[0].left(Some(&Asker::named("carol"))) > 8 << 20);
+        drop(kinds);
+        assert_eq!(whole.needed_and_max(), (0, MAX));
     }
 
     #[test]

@@ -13,7 +13,7 @@
 //! | [`node_config`], [`secret_files`] | reads and checks a node's properties |
 //! | [`claims`], `disk_users` | checks who owns and who uses a node's disks, before the node writes anything |
 //! | [`adopt`] | prepares a new cluster with the data of Apache Kafka |
-//! | `doctor` | checks a machine |
+//! | `doctor`, [`machine_memory`] | checks a machine, and finds out how much memory a node can have |
 
 mod access;
 mod admin;
@@ -28,6 +28,7 @@ mod doctor;
 pub mod failure;
 mod global;
 mod http_client;
+pub mod machine_memory;
 pub mod node_config;
 pub mod output;
 pub mod parse;

@@ -10,6 +10,7 @@ use ottla_api::network::{ConnectionMaxima, ConnectionRates, ListenerOptions};
 use ottla_api::quotas::rate::Windows;
 use ottla_api::quotas::{QuotaWindows, Quotas};
 use ottla_api::{AdvertisedListener, BrokerOptions};
+use ottla_commands::machine_memory;
 use ottla_commands::node_config::{Listener, NodeConfig};
 use ottla_controller::ControllerOptions;
 use ottla_coordinator::consumer_group::{ConsumerGroupConfig, MigrationPolicy};
@@ -33,6 +34,8 @@ use ottla_wire::text::Text;
 const HEARTBEATS_PER_ELECTION: u64 = 6;
 /// No quorum is asked to notice a dead leader faster, in milliseconds.
 const ELECTION_TIMEOUT_MS_MIN: u64 = 300;
+/// The most that the coordinators get by default: a quarter of the 4 GiB that docs/sizing.md recommends.
+const COORDINATORS_DEFAULT_BYTES_MAX: usize = 1 << 30;
 
 type Properties = BTreeMap<String, String>;
 
@@ -125,6 +128,7 @@ pub(super) fn broker(config: &NodeConfig, grpc: Option<String>, shared: Shared) 
         groups: groups(properties),
         transactions: transactions(properties),
         share: share(properties),
+        coordinators_memory_bytes: coordinators_memory_bytes(properties, machine_memory::usable_bytes()),
         replica: replica(config),
         properties: Arc::clone(properties),
         auto_create_topics_enable: get_bool(properties, "auto.create.topics.enable"),
@@ -203,6 +207,20 @@ fn windows(properties: &Properties, prefix: &str) -> Windows {
         get_i64(properties, &format!("{prefix}.window.num")),
         get_i64(properties, &format!("{prefix}.window.size.seconds")),
     )
+}
+
+/// `node_bytes` is the memory that this node can use, if that is known. The default grows by what an operator has added to the limit of a
+/// single kind, which would have no effect otherwise.
+fn coordinators_memory_bytes(properties: &Properties, node_bytes: Option<u64>) -> usize {
+    let set_bytes = size(properties, "ottla.coordinators.memory.bytes");
+    if set_bytes > 0 {
+        return set_bytes;
+    }
+    let quarter = node_bytes.and_then(|bytes| usize::try_from(bytes / 4).ok()).unwrap_or(usize::MAX);
+    ["ottla.group.memory.bytes", "ottla.offsets.memory.bytes"]
+        .into_iter()
+        .map(|name| size(properties, name).saturating_sub(size(&Properties::new(), name)))
+        .fold(quarter.min(COORDINATORS_DEFAULT_BYTES_MAX), usize::saturating_add)
 }
 
 fn groups(properties: &Properties) -> GroupOptions {
@@ -366,6 +384,20 @@ mod tests {
             quotas: Quotas::new(quota_windows(&config.properties)),
         };
         broker(config, None, shared)
+    }
+
+    #[test]
+    fn the_memory_of_the_coordinators_follows_the_node_and_raised_limits() {
+        let mebibytes = |more: &str, node_gibibytes: Option<u64>| {
+            coordinators_memory_bytes(&config(more).properties, node_gibibytes.map(|size| size << 30)) >> 20
+        };
+        assert_eq!(
+            [Some(1), Some(4), Some(64), None].map(|node| mebibytes("", node)),
+            [256, 1_024, 1_024, 1_024]
+        );
+        assert_eq!(mebibytes("ottla.offsets.memory.bytes=3221225472", Some(64)), 3_072);
+        assert_eq!(mebibytes("ottla.group.memory.bytes=16777216", Some(4)), 1_024);
+        assert_eq!(mebibytes("ottla.coordinators.memory.bytes=2147483648", Some(1)), 2_048);
     }
 
     #[test]

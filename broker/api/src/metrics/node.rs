@@ -165,6 +165,19 @@ fn groups(encoder: &mut DescriptorEncoder<'_>, context: &BrokerContext) -> Resul
         "Committed offsets of the groups that this node coordinates",
         whole(context.groups.committed_offsets()),
     )?;
+    let (needed, max) = context.coordinators_memory.needed_and_max();
+    gauge(
+        encoder,
+        "coordinators_memory_bytes",
+        "Memory for groups, offsets, transactional IDs and share partitions together, as estimated by the node",
+        whole(needed),
+    )?;
+    gauge(
+        encoder,
+        "coordinators_memory_bytes_max",
+        "Limit on the memory for all of these together (ottla.coordinators.memory.bytes)",
+        whole(max),
+    )?;
     let (needed, max) = context.groups.memory().needed_and_max();
     gauge(
         encoder,

@@ -37,7 +37,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::caller::Caller;
-use crate::client_memory::ClientMemory;
+use crate::client_memory::{ClientMemory, CoordinatorsMemory};
 use crate::shard::{Shard, WrittenMarker, reply_of};
 use crate::shards::Shards;
 
@@ -93,15 +93,14 @@ impl GroupService {
     pub fn new(
         options: GroupOptions,
         replicas: Arc<ReplicaManager>,
+        memory: &Arc<CoordinatorsMemory>,
         tasks: TaskTracker,
         stopping: CancellationToken,
     ) -> Arc<Self> {
         Arc::new(Self {
-            memory: ClientMemory::new("group members (ottla.group.memory.bytes)", options.memory_bytes),
-            offsets_memory: ClientMemory::new(
-                "committed offsets (ottla.offsets.memory.bytes)",
-                options.offsets_memory_bytes,
-            ),
+            memory: memory.part("group members (ottla.group.memory.bytes)", options.memory_bytes),
+            offsets_memory: memory
+                .part("committed offsets (ottla.offsets.memory.bytes)", options.offsets_memory_bytes),
             options,
             replicas,
             shards: Shards::new(CONSUMER_OFFSETS, &tasks, &stopping),

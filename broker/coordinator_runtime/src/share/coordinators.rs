@@ -31,7 +31,7 @@ impl ShareCoordinators {
     pub(super) fn new(options: ShareOptions, foundation: &ShareFoundation) -> Self {
         Self {
             shards: Shards::new(SHARE_GROUP_STATE, &foundation.tasks, &foundation.stopping),
-            memory: ClientMemory::new("share states", STATES_BYTES_MAX),
+            memory: foundation.memory.part("share states", STATES_BYTES_MAX),
             options,
             replicas: Arc::clone(&foundation.replicas),
         }

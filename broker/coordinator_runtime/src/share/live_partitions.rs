@@ -69,7 +69,7 @@ impl LivePartitions {
     ) -> Arc<Self> {
         let partitions = Arc::new(Self {
             by_key: Mutex::default(),
-            memory: ClientMemory::new("share partitions", LIVE_BYTES_MAX),
+            memory: foundation.memory.part("share partitions", LIVE_BYTES_MAX),
             clock: Clock::default(),
             lock_taken: Notify::new(),
             loader: Loader::new(Arc::clone(persister), settings.clone()),

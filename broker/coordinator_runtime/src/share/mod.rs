@@ -50,6 +50,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::caller::Caller;
+use crate::client_memory::CoordinatorsMemory;
 use persister::Persister;
 use settings::Settings;
 use tasks::Tasks;
@@ -98,6 +99,8 @@ pub struct ShareFoundation {
     pub state_topic: proto::NewTopic,
     /// The node's file.
     pub properties: Arc<BTreeMap<String, String>>,
+    /// The memory that all coordinators of this broker share.
+    pub memory: Arc<CoordinatorsMemory>,
     /// Waits for the tasks of this service when the broker stops.
     pub tasks: TaskTracker,
     /// Cancelled when the broker stops.

@@ -166,6 +166,7 @@ fn service(replicas: Arc<ReplicaManager>) -> Arc<ShareService> {
             controller: ControllerClient::new(vec!["127.0.0.1:1".to_owned()]),
             state_topic: proto::NewTopic::default(),
             properties: Arc::default(),
+            memory: CoordinatorsMemory::new(usize::MAX),
             tasks: TaskTracker::new(),
             stopping: CancellationToken::new(),
         },

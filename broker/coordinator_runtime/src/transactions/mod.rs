@@ -37,7 +37,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::caller::Caller;
-use crate::client_memory::ClientMemory;
+use crate::client_memory::{ClientMemory, CoordinatorsMemory};
 use crate::groups::GroupService;
 use crate::peers::Peers;
 use crate::shard::{Shard, reply_of};
@@ -83,6 +83,8 @@ pub struct Foundation {
     pub producer_ids: Arc<ProducerIds>,
     /// The lease of this broker.
     pub grant: Arc<Grant>,
+    /// The memory that all coordinators of this broker share.
+    pub memory: Arc<CoordinatorsMemory>,
     /// Waits for the tasks of this service when the broker stops.
     pub tasks: TaskTracker,
     /// Cancelled when the broker stops.
@@ -112,7 +114,7 @@ impl TransactionService {
         Arc::new(Self {
             options,
             coordinators: Peers::new("ottla-transactions", verification::ANSWER_TIMEOUT),
-            memory: ClientMemory::new("transactional ids", TRANSACTIONAL_IDS_BYTES_MAX),
+            memory: foundation.memory.part("transactional ids", TRANSACTIONAL_IDS_BYTES_MAX),
             shards: Shards::new(TRANSACTION_STATE, &foundation.tasks, &foundation.stopping),
             config,
             markers,

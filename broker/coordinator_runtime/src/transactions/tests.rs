@@ -66,6 +66,7 @@ impl Node {
         let groups = GroupService::new(
             GroupOptions::default(),
             Arc::clone(&replicas),
+            &CoordinatorsMemory::new(usize::MAX),
             tasks.clone(),
             stopping.clone(),
         );

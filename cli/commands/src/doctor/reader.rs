@@ -16,6 +16,7 @@ use super::readings::{
     Advertised, Certificate, Directory, Listening, Memory, Peer, PeerFailure, Port, Readings, TAKEN,
 };
 use crate::http_client;
+use crate::machine_memory::{of_machine_bytes, usable_bytes};
 use crate::node_config::{Address, Findings, HttpAddress, Listener, NodeConfig};
 use crate::secret_files::secret_files;
 
@@ -179,16 +180,8 @@ fn advertised(name: &str, address: &Address) -> Advertised {
 
 /// The machine's memory, or a container's share of it.
 fn memory() -> Option<Memory> {
-    let text = fs::read_to_string("/proc/meminfo").ok()?;
-    let value = |name: &str| {
-        let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
-        line.split_whitespace().next()?.parse::<u64>().ok().map(|kib| kib.saturating_mul(1_024))
-    };
-    let (total, available) = (value("MemTotal")?, value("MemAvailable")?);
-    let limits = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
-    let limit = limits.into_iter().find_map(|path| fs::read_to_string(path).ok()?.trim().parse::<u64>().ok());
-    let total_bytes = limit.map_or(total, |limit| limit.min(total));
-    let swap_bytes = value("SwapTotal").unwrap_or(0);
+    let (total_bytes, available) = (usable_bytes()?, of_machine_bytes("MemAvailable")?);
+    let swap_bytes = of_machine_bytes("SwapTotal").unwrap_or(0);
     Some(Memory { total_bytes, available_bytes: available.min(total_bytes), swap_bytes })
 }
 

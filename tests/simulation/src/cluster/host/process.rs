@@ -136,6 +136,7 @@ impl Process {
 /// Nothing listens, and the simulation keeps the session, so their settings have no effect.
 fn options(settings: &Settings) -> BrokerOptions {
     BrokerOptions {
+        coordinators_memory_bytes: 1 << 30,
         node_id: settings.replica.broker_id.0,
         rack: None,
         listeners: Vec::new(),
