@@ -562,11 +562,15 @@ impl Segment {
         self.transactions.move_to(directory);
     }
 
+    /// Ends the time index with the largest timestamp, as Kafka does at a clean stop. Our own start finds that in the last batches.
+    pub(crate) fn add_last_time(&mut self) -> Result<(), LogError> {
+        if self.has_dirty_indexes || self.is_bare { self.push_time() } else { Ok(()) }
+    }
+
     /// Brings the index files up to date for a clean stop, without a sync.
     pub(crate) fn write_indexes(&mut self) -> Result<(), LogError> {
         if self.has_dirty_indexes || self.is_bare {
             self.create_indexes()?;
-            self.push_time()?;
             self.offsets.write_pending()?;
             self.times.write_pending()?;
         }

@@ -19,6 +19,8 @@ use crate::{fs, snapshot};
 const SNAPSHOTS_KEPT: usize = 10;
 /// A snapshot of this size costs no more than the other files of a segment, so every new segment can have one.
 const SMALL_SNAPSHOT_BYTES: u64 = 4096;
+/// Reading one page of batches again costs a start no more than reading a snapshot.
+const SHORT_TAIL_BYTES_MAX: u64 = 4096;
 
 /// The snapshots in a log's directory.
 #[derive(Debug, Default)]
@@ -47,6 +49,18 @@ impl Snapshots {
     /// producer, and every later snapshot contains it. Recovery reads the batches after the latest snapshot.
     pub(crate) fn is_due(&self, producers: &ProducerState) -> bool {
         snapshot::is_at_most(producers, self.bytes_since_latest.max(SMALL_SNAPSHOT_BYTES))
+    }
+
+    /// Whether a start gets the whole producer state from the latest snapshot and a few batches of the active segment. Without any
+    /// snapshot it begins at the log's start, and would miss the producers of deleted records.
+    pub(crate) fn has_short_tail(&self, segments: &Segments) -> bool {
+        let from = match self.offsets.last() {
+            Some(latest) => *latest,
+            None if segments.log_start_offset() == Offset::ZERO => Offset::ZERO,
+            None => return false,
+        };
+        self.bytes_since_latest <= SHORT_TAIL_BYTES_MAX
+            && segments.active().is_some_and(|active| active.base_offset() <= from)
     }
 
     /// Saves the producer state at the end of the log and deletes old snapshots.

@@ -32,6 +32,32 @@ fn at(offset: i64, epoch: i32) -> BytesMut {
 }
 
 #[test]
+fn a_stop_after_a_few_batches_writes_no_file_and_the_start_knows_all_the_same() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = |name: &str| path(directory.path()).join(name);
+    let has_snapshot = || file("00000000000000000003.snapshot").exists();
+    let mut log = create(directory.path(), LogConfig::default());
+    log.append_as_leader(&common::transactional(9, 0, b"k", b"v"), LeaderEpoch(0)).unwrap();
+    log.append_as_leader(&plain(1, 4_000_000_000_000), LeaderEpoch(0)).unwrap();
+    log.append_as_leader(&plain(1, 5), LeaderEpoch(0)).unwrap();
+    let newest = |log: &Log| log.segments().summaries(i64::MAX).map(|segment| segment.newest_ms).max();
+    log.close().unwrap();
+    assert!(!has_snapshot());
+    assert_eq!(std::fs::metadata(file("00000000000000000000.timeindex")).unwrap().len(), 0);
+    let mut log = open(directory.path(), LogConfig::default(), true);
+    assert_eq!((log.last_stable_offset(Offset(3)), newest(&log)), (Offset(0), Some(4_000_000_000_000)));
+
+    // Now only a snapshot can tell of the open transaction.
+    log.update_high_watermark(Offset(3));
+    log.increment_log_start_offset(Offset(1)).unwrap();
+    log.close().unwrap();
+    assert!(has_snapshot());
+    let options = OpenOptions { log_start_offset: Offset(1), clean_shutdown: true, ..OpenOptions::default() };
+    let (log, _) = Log::open(&path(directory.path()), LogConfig::default(), options).unwrap();
+    assert_eq!(log.last_stable_offset(Offset(3)), Offset(1));
+}
+
+#[test]
 fn segments_roll_by_the_time_of_their_records() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = create(directory.path(), LogConfig { segment_ms: 1_000, ..LogConfig::default() });

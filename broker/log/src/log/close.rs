@@ -37,8 +37,12 @@ impl Closing<'_> {
         // If a sync has failed, a later one does not write what was lost.
         health.check(segments.directory())?;
         if !segments.is_tiny() {
-            if snapshots.offsets().last() != Some(&segments.end_offset()) {
-                snapshots.take(producers, segments, flushes, config)?;
+            // With tens of thousands of quiet logs, these two files would take most of the time of a stop.
+            if !snapshots.has_short_tail(segments) {
+                if snapshots.offsets().last() != Some(&segments.end_offset()) {
+                    snapshots.take(producers, segments, flushes, config)?;
+                }
+                segments.active_mut()?.add_last_time()?;
             }
             epochs.write_for_close()?;
             segments.active_mut()?.write_indexes()?;
