@@ -1,5 +1,5 @@
 //! Opens all logs when the broker starts, in parallel: `num.recovery.threads.per.data.dir` threads for each directory, and all
-//! directories at the same time.
+//! directories at the same time. After a clean stop, there are more threads.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
@@ -26,6 +26,15 @@ use crate::shared::PartitionId;
 
 /// When a thread has loaded this many more producers, its earlier logs forget what is now beyond their share.
 const PRODUCERS_BETWEEN_CHECKS: usize = 100_000;
+/// After a clean stop, opening a log takes a few small reads. They wait for the disk and not for processors, so many can run at once.
+pub(super) const CLEAN_THREADS_MIN: usize = 16;
+
+/// What a log directory has, and how many threads open it.
+pub(super) struct Candidates {
+    pub(super) log_dir: Arc<LogDir>,
+    pub(super) logs: Vec<Candidate>,
+    pub(super) threads: usize,
+}
 
 /// A partition's directory and what the checkpoints say of it.
 pub(super) struct Candidate {
@@ -214,12 +223,11 @@ pub(crate) fn read_checkpoint(path: &Path) -> Result<HashMap<(String, i32), Offs
 /// Opens the logs of all directories side by side. One that cannot be opened is kept without its log: the partition is offline,
 /// others are not.
 pub(super) fn load_all(
-    threads: usize,
     properties: &BTreeMap<String, String>,
     recovery: &Recovery,
-    directories: Vec<(Arc<LogDir>, Vec<Candidate>)>,
+    directories: Vec<Candidates>,
 ) -> FoundLogs {
-    let count = directories.iter().map(|(_, candidates)| candidates.len()).sum();
+    let count = directories.iter().map(|found| found.logs.len()).sum();
     recovery.logs.store(count, Ordering::Relaxed);
     // Settings of topics are not known before the image is; they come with it.
     let config = Rules::of(&MetadataImage::default(), properties, BrokerId::NONE, "").log_config();
@@ -243,16 +251,16 @@ pub(super) fn load_all(
     };
     let queues: Vec<_> = directories
         .into_iter()
-        .map(|(log_dir, candidates)| {
-            log_dir.partitions.store(candidates.len(), Ordering::Relaxed);
-            (log_dir, Mutex::new(candidates))
+        .map(|Candidates { log_dir, logs, threads }| {
+            log_dir.partitions.store(logs.len(), Ordering::Relaxed);
+            (log_dir, threads.clamp(1, logs.len().max(1)), Mutex::new(logs))
         })
         .collect();
     let mut found = FoundLogs { logs: HashMap::with_capacity(count), more: Vec::new() };
     std::thread::scope(|scope| {
         let mut workers = Vec::new();
-        for (log_dir, queue) in &queues {
-            for _ in 0..threads.clamp(1, queue.lock().len().max(1)) {
+        for (log_dir, threads, queue) in &queues {
+            for _ in 0..*threads {
                 workers.push(scope.spawn(|| work(queue, log_dir)));
             }
         }

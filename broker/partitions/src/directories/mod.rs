@@ -32,7 +32,7 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use self::checkpoints::Checkpointed;
-use self::loading::{Candidate, FoundLogs, load_all};
+use self::loading::{CLEAN_THREADS_MIN, Candidates, FoundLogs, load_all};
 use self::log_dir::LogDir;
 use crate::options::ReplicaOptions;
 use crate::rules::Rules;
@@ -233,7 +233,7 @@ impl Directories {
         let mut failures = Vec::new();
         for log_dir in &self.all {
             match self.open_one(log_dir, shared.options.recovery_threads) {
-                Ok(found) => candidates.push((Arc::clone(log_dir), found)),
+                Ok(found) => candidates.push(found),
                 Err(error) => {
                     failures.push(error.to_string());
                     log_dir.fail(&error);
@@ -243,11 +243,10 @@ impl Directories {
         if candidates.is_empty() {
             return Err(OpenError::NoDirectory(failures.join("; ")));
         }
-        let threads = shared.options.recovery_threads;
-        Ok(load_all(threads, properties, &shared.options.recovery, candidates))
+        Ok(load_all(properties, &shared.options.recovery, candidates))
     }
 
-    fn open_one(&self, log_dir: &LogDir, threads: usize) -> Result<Vec<Candidate>, LogError> {
+    fn open_one(&self, log_dir: &Arc<LogDir>, threads: usize) -> Result<Candidates, LogError> {
         let path = log_dir.path();
         directory::make_private(path);
         let is_clean = directory::read_clean_shutdown(path)?.is_some();
@@ -256,7 +255,12 @@ impl Directories {
         }
         ottla_files::remove_leftovers(path)?;
         log_dir.measure_room();
-        self.candidates(log_dir, is_clean, threads)
+        let threads = if is_clean { threads.max(CLEAN_THREADS_MIN) } else { threads };
+        Ok(Candidates {
+            log_dir: Arc::clone(log_dir),
+            logs: self.candidates(log_dir, is_clean, threads)?,
+            threads,
+        })
     }
 
     /// The cluster that the directories belong to; none: they are new.
