@@ -33,6 +33,10 @@ const ZSTD_LEVEL_MAX: i32 = 12;
 /// Level of gzip when none is given, as in Java.
 const GZIP_LEVEL_DEFAULT: u32 = 6;
 
+/// Higher levels count as this one. For a random text of a few letters, level 9 needs up to thirty times as long as this: more than a
+/// second for each megabyte.
+const GZIP_LEVEL_MAX: u32 = 6;
+
 /// Bytes copied at a time from one codec to another.
 const COPY_BUFFER_BYTES: usize = 16 * 1024;
 
@@ -408,7 +412,7 @@ impl Write for Writer {
 fn gzip_level(level: Option<i32>) -> Result<u32, CompressionError> {
     match level {
         None | Some(-1) => Ok(GZIP_LEVEL_DEFAULT),
-        Some(level @ 1..=9) => Ok(level.unsigned_abs()),
+        Some(level @ 1..=9) => Ok(level.unsigned_abs().min(GZIP_LEVEL_MAX)),
         Some(level) => Err(CompressionError::Level { codec: "gzip", level }),
     }
 }
@@ -459,6 +463,13 @@ mod tests {
             assert_eq!(zstd::zstd_safe::get_frame_content_size(&frame).ok().flatten(), Some(21_000));
             assert_eq!(decompress(Codec::Zstd, &frame, plain.len()).unwrap(), plain);
         }
+    }
+
+    #[test]
+    fn the_slowest_levels_of_gzip_are_not_used() {
+        let plain: Vec<u8> = (0..20_000_u32).map(|i| u8::from((i * i).count_ones() % 2 == 0)).collect();
+        let gzip = |level| compress(Codec::Gzip, Some(level), &plain).unwrap();
+        assert_eq!([1, 7, 8, 9].map(|level| gzip(level) == gzip(6)), [false, true, true, true]);
     }
 
     #[test]
