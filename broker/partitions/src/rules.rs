@@ -30,12 +30,12 @@ const EXPANSION_MAX: &str = "ottla.records.expansion.max";
 /// It takes a few milliseconds at most to check a batch that has this size after decompression, and no more records or headers than
 /// [`ITEMS_SMALL`]. Its compressed blocks and their tables may take as long again. Larger ones wait for their turn.
 const DECOMPRESSED_SMALL_BYTES: u64 = 4 << 20;
-/// The same for batches that the broker compresses again with the codec of the topic. With a slow codec, that can take a second.
+/// The same for batches that the broker compresses again with the codec of the topic. With a slow codec, that can take 0.1 s.
 const RECOMPRESSED_SMALL_BYTES: u64 = 1 << 20;
 /// The same for the size of a compressed batch as it was sent. Many bytes can decompress to nothing.
 const COMPRESSED_SMALL_BYTES: usize = 2 << 20;
 /// To compress a byte takes at worst so many times as long as to check it: with LZ4, Snappy and the fast levels of Zstandard, and with
-/// the others. Gzip needs more than a microsecond for each byte of a random text of two letters.
+/// the others. Zstandard at level 12 needs 0.3 µs for each byte of a random text of two letters.
 const FAST_CODEC_FACTOR: u64 = 4;
 const SLOW_CODEC_FACTOR: u64 = 512;
 const ZSTD_FAST_LEVEL_MAX: i32 = 3;
@@ -313,6 +313,10 @@ impl Rules {
             {
                 Err(Unchecked::Large(records))
             }
+            // Records that came uncompressed have met no limit yet.
+            Ok(valid) if valid.recompress.is_some() && valid.plain_bytes > RECOMPRESSED_SMALL_BYTES => {
+                Err(Unchecked::Large(records))
+            }
             Ok(valid) if !request.has_turn && compression_work_bytes(&valid) > DECOMPRESSED_SMALL_BYTES => {
                 Err(Unchecked::Large(records))
             }
@@ -461,7 +465,11 @@ mod tests {
 
     /// `None`: the records need a turn, or a better one.
     fn work_bytes(codec: &str, level: &str, value_bytes: usize, has_turn: bool) -> Option<u64> {
-        let properties = [("compression.type", codec), ("compression.zstd.level", level)];
+        let properties = [
+            ("compression.type", codec),
+            ("compression.zstd.level", level),
+            ("message.max.bytes", "10000000"),
+        ];
         let properties = properties.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.add(0, None, Some(&vec![7; value_bytes]), &[]).unwrap();
@@ -471,6 +479,15 @@ mod tests {
             Ok(checked) => Some(checked.work_bytes),
             Err(Unchecked::Large(_)) => None,
             Err(refused) => panic!("{refused:?}"),
+        }
+    }
+
+    #[test]
+    fn a_large_uncompressed_batch_is_not_compressed_in_the_turns_of_small_ones() {
+        for (codec, is_large) in [("gzip", true), ("lz4", true), ("uncompressed", false), ("producer", false)]
+        {
+            assert!(work_bytes(codec, "3", 1_048_000, true).is_some(), "{codec}");
+            assert_eq!(work_bytes(codec, "3", 1_049_000, true).is_none(), is_large, "{codec}");
         }
     }
 
