@@ -29,6 +29,7 @@
 //! A record is removed only when the record that replaces it is on disk.
 
 mod filter;
+mod growth;
 mod offset_map;
 mod plan;
 mod rewrite;

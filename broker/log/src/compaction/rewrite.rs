@@ -12,6 +12,7 @@ use ottla_wire::records::{Batch, BatchHeader};
 use std::sync::Arc;
 
 use super::filter::{Filter, Left, PLAIN_BYTES_MAX, marker_of};
+use super::growth::Growth;
 use super::offset_map::OffsetMap;
 use super::plan::{CompactionPlan, Pass, Source};
 use super::transactions::Transactions;
@@ -276,6 +277,7 @@ fn rewrite(
     let Some(segment) = cleaned.segment.as_mut() else { return Ok(None) };
     let mut out = Writer { segment, pending: Vec::new(), interval_bytes: plan.config.index_interval_bytes };
     let mut has_changed = group.len() > 1;
+    let mut growth = Growth::new(group.iter().map(|source| source.size).sum());
     let last_with_data = group.iter().rposition(|source| source.size > 0).unwrap_or(0);
     for (at, source) in group.iter().enumerate() {
         let file = open(plan, source)?;
@@ -294,6 +296,10 @@ fn rewrite(
             }
             let written = match left {
                 Left::Whole => out.add(&header, &bytes)?,
+                Left::Rebuilt(rebuilt) if !growth.try_count(bytes.len() as u64, rebuilt.len() as u64) => {
+                    filter.has_kept_replaced.set(true);
+                    out.add(&header, &bytes)?
+                }
                 Left::Rebuilt(bytes) => {
                     has_changed = true;
                     let header =
@@ -378,5 +384,72 @@ impl Writer<'_> {
             self.pending.clear();
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::hash::{DefaultHasher, Hash, Hasher};
+
+    use ottla_ids::LeaderEpoch;
+    use ottla_wire::compression::Codec;
+    use ottla_wire::records::{BatchBuilder, BatchOptions, HEADER_BYTES, TimestampType, set_max_timestamp};
+
+    use super::*;
+    use crate::{Log, LogConfig};
+
+    /// Two megabytes that repeat at a greater distance than the size of the broker's Snappy blocks. Its first record has no key, so it goes.
+    fn well_compressed_batch() -> Vec<u8> {
+        const DISTANCE: u16 = 40_000;
+        let random = |seed: u16| {
+            let mut hasher = DefaultHasher::new();
+            seed.hash(&mut hasher);
+            hasher.finish().to_le_bytes()[0]
+        };
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.add(5, None, None, &[]).unwrap();
+        builder
+            .add(5, Some(b"k"), Some(&(0..DISTANCE).map(random).collect::<Vec<_>>().repeat(50)), &[])
+            .unwrap();
+        let whole = builder.finish().unwrap();
+        let (header, plain) = whole.split_at(HEADER_BYTES);
+        let mut batch = header.to_vec();
+        // One raw Snappy block: its length as a varint, and then literals and copies.
+        batch.extend(
+            [(0, 0x80), (7, 0x80), (14, 0)]
+                .map(|(shift, more)| (plain.len() >> shift).to_le_bytes()[0] & 0x7f | more),
+        );
+        for (at, piece) in (0_usize..).step_by(50).zip(plain.chunks(50)) {
+            let tag = u8::try_from(piece.len() - 1).unwrap() << 2;
+            if at.checked_sub(DISTANCE.into()).is_some_and(|earlier| plain[earlier..].starts_with(piece)) {
+                batch.push(tag | 2);
+                batch.extend(DISTANCE.to_le_bytes());
+            } else {
+                batch.push(tag);
+                batch.extend(piece);
+            }
+        }
+        let length = u32::try_from(batch.len() - 12).unwrap();
+        batch[8..12].copy_from_slice(&length.to_be_bytes());
+        batch[21..23].copy_from_slice(&Codec::Snappy.id().to_be_bytes());
+        // This renews the checksum.
+        set_max_timestamp(&mut batch, TimestampType::CreateTime, 5).unwrap();
+        batch
+    }
+
+    #[test]
+    fn a_batch_that_would_grow_too_much_stays_as_it_is() {
+        let directory = tempfile::tempdir().unwrap();
+        let config = LogConfig { compacts: true, deletes: false, ..LogConfig::default() };
+        let mut log =
+            Log::create(&directory.path().join("t-0"), uuid::Uuid::from_u128(7), config, 0).unwrap();
+        let batch = well_compressed_batch();
+        log.append_as_leader(&batch, LeaderEpoch(0)).unwrap();
+        log.roll().unwrap();
+        log.update_high_watermark(log.end_offset());
+        let plan = log.compaction().plan(None, 1_000).unwrap().unwrap();
+        let report =
+            compact(&plan, &mut OffsetMap::with_budget(1_000), &mut |_| true, &mut |_| Ok(())).unwrap();
+        assert_eq!(report.bytes_written, batch.len() as u64);
     }
 }
