@@ -26,15 +26,29 @@ const NEEDED_IN_A_ROW_MAX: usize = 8;
 /// By partition.
 pub type Slices = BTreeMap<i32, Vec<Part>>;
 
+/// The slices of a topic, with the time at which their listing began. Whoever lists them holds the lock, so that others use the result.
+type Listing = Arc<tokio::sync::Mutex<Option<(Instant, Arc<Slices>)>>>;
+
 pub(crate) struct SharedCache {
     directories: Mutex<Lru<(TopicFolder, SharedName), Arc<Directory>>>,
-    /// With the time at which each listing began.
-    topics: tokio::sync::Mutex<VecDeque<(TopicFolder, Instant, Arc<Slices>)>>,
+    /// Begins with the topic that was asked for last.
+    topics: Mutex<VecDeque<(TopicFolder, Listing)>>,
 }
 
 impl Default for SharedCache {
     fn default() -> Self {
-        Self { directories: Mutex::new(Lru::new(DIRECTORY_BYTES_MAX)), topics: tokio::sync::Mutex::default() }
+        Self { directories: Mutex::new(Lru::new(DIRECTORY_BYTES_MAX)), topics: Mutex::default() }
+    }
+}
+
+impl SharedCache {
+    pub(crate) fn listing(&self, topic: TopicFolder) -> Listing {
+        let mut topics = self.topics.lock();
+        let known = topics.iter().position(|(known, _)| *known == topic).and_then(|at| topics.remove(at));
+        let listing = known.map(|(_, listing)| listing).unwrap_or_default();
+        topics.truncate(TOPICS_MAX - 1);
+        topics.push_front((topic, Arc::clone(&listing)));
+        listing
     }
 }
 
@@ -107,10 +121,9 @@ impl TierStore {
 
     /// All slices of a topic, according to a listing that began at `not_before` or later.
     pub async fn slices(&self, topic: TopicFolder, not_before: Instant) -> Result<Arc<Slices>, StoreError> {
-        let mut topics = self.shared.topics.lock().await;
-        if let Some((.., known)) =
-            topics.iter().find(|(known, began, _)| *known == topic && *began >= not_before)
-        {
+        let listing = self.shared.listing(topic);
+        let mut listed = listing.lock().await;
+        if let Some((_, known)) = listed.as_ref().filter(|(began, _)| *began >= not_before) {
             return Ok(Arc::clone(known));
         }
         let (began, mut slices) = (Instant::now(), Slices::new());
@@ -123,9 +136,7 @@ impl TierStore {
             }
         }
         let slices = Arc::new(slices);
-        topics.retain(|(known, ..)| *known != topic);
-        topics.truncate(TOPICS_MAX - 1);
-        topics.push_front((topic, began, Arc::clone(&slices)));
+        *listed = Some((began, Arc::clone(&slices)));
         Ok(slices)
     }
 

@@ -200,6 +200,21 @@ async fn objects_describe_themselves_and_go_when_the_log_start_has_passed_them()
 }
 
 #[tokio::test]
+async fn a_topic_does_not_wait_for_the_listing_of_another() {
+    let fixture = Fixture::new(1 << 30);
+    let slow = fixture.store.shared.listing(Folder { generation: 1, ..FOLDER }.topic());
+    let _lists = slow.lock().await;
+    let began = std::time::Instant::now();
+    let slices =
+        || tokio::time::timeout(Duration::from_secs(60), fixture.store.slices(FOLDER.topic(), began));
+    let (first, second) = tokio::join!(slices(), slices());
+    assert!(
+        Arc::ptr_eq(&first.unwrap().unwrap(), &second.unwrap().unwrap()),
+        "its partitions share one listing"
+    );
+}
+
+#[tokio::test]
 async fn only_the_newest_owner_changes_the_store() {
     let first = Fixture::new(1 << 30);
     let part = first.upload(0, &batches(0, &[9]), 1 << 20).await.unwrap();
