@@ -304,3 +304,24 @@ async fn a_damaged_file_in_the_cache_is_downloaded_again() {
         assert!(matches!(found, Some(Found::Here((1, 1, _)))), "{found:?}");
     }
 }
+
+#[tokio::test]
+async fn only_one_upload_at_a_time_holds_large_batches() {
+    let fixture = Fixture::new(1 << 30);
+    let another = fixture.store.uploader().large_batches.acquire().await.unwrap();
+    let written = batches(0, &[100, upload::LARGE_BATCH_BYTES]);
+    let mut large = std::pin::pin!(fixture.upload(0, &written, PIECE_BYTES));
+    assert!(tokio::time::timeout(Duration::from_secs(1), &mut large).await.is_err());
+    fixture.upload(2, &batches(2, &[5 << 20]), PIECE_BYTES).await.unwrap();
+    drop(another);
+    assert!(std::fs::read(fixture.path(&large.await.unwrap())).unwrap().starts_with(&written.concat()));
+}
+
+#[test]
+fn a_short_chunk_does_not_keep_the_buffer_that_it_was_read_into() {
+    let (mut file, written) = (tempfile::tempfile().unwrap(), batches(0, &[100, 20_000]));
+    file.write_all(&written.concat()).unwrap();
+    let (_, bytes) = upload::read_chunk(&file, 0, 10_000, None).unwrap();
+    assert_eq!(bytes, written[0]);
+    assert!(bytes.try_into_mut().unwrap().capacity() < 1_000);
+}

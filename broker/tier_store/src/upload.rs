@@ -25,6 +25,8 @@ use crate::threads::on_disk;
 pub const PIECE_BYTES: usize = 128 << 20;
 /// All uploads together hold about so much memory (T8).
 const MEMORY_BYTES_MAX: usize = 4 * PIECE_BYTES;
+/// An upload also holds the rest of the batches in which its piece begins and ends. So only one at a time can have batches above this size.
+pub(crate) const LARGE_BATCH_BYTES: usize = PIECE_BYTES / 8;
 
 /// What to upload.
 #[derive(Debug)]
@@ -98,11 +100,19 @@ pub struct Uploader {
     throttle: Arc<Throttle>,
     /// Bytes that uploads may hold in memory.
     memory: Semaphore,
+    /// See [`LARGE_BATCH_BYTES`]. The upload that has the permit keeps it until it ends, and waits for no other one.
+    pub(crate) large_batches: Semaphore,
 }
 
 impl Uploader {
     pub(crate) fn new(bucket: Arc<Bucket>, ownership: Arc<Ownership>, throttle: Arc<Throttle>) -> Self {
-        Self { bucket, ownership, throttle, memory: Semaphore::new(MEMORY_BYTES_MAX) }
+        Self {
+            bucket,
+            ownership,
+            throttle,
+            memory: Semaphore::new(MEMORY_BYTES_MAX),
+            large_batches: Semaphore::new(1),
+        }
     }
 
     /// Uploads an object under a new name. If this fails, the object may exist all the same. It goes when the log start has passed it.
@@ -124,10 +134,10 @@ impl Uploader {
             written_ms: Clock::wall_ms().unsigned_abs(),
             random: rand::random(),
         };
-        let (mut pending, mut directory) = (Pending::default(), Directory::default());
+        let (mut pending, mut directory, mut large) = (Pending::default(), Directory::default(), None);
         for (partition, mut source) in slices {
             let (object, position) = (source.draw_name(), pending.length as u64);
-            while let Some(bytes) = self.next_chunk(&mut source).await? {
+            while let Some(bytes) = self.next_chunk(&mut source, &mut large).await? {
                 pending.push(bytes);
             }
             let (part, tail) = source.finish(object)?;
@@ -151,16 +161,33 @@ impl Uploader {
         self.memory.acquire_many(u32::try_from(bytes.min(PIECE_BYTES)).unwrap_or(u32::MAX)).await.ok()
     }
 
-    /// Reads and checks the next chunk of a source, and adds it to the footer.
-    async fn next_chunk(&self, source: &mut Source) -> Result<Option<Bytes>, StoreError> {
+    /// Reads and checks the next chunk of a source, and adds it to the footer. `large` keeps the permit for large batches.
+    async fn next_chunk<'a>(
+        &'a self,
+        source: &mut Source,
+        large: &mut Option<SemaphorePermit<'a>>,
+    ) -> Result<Option<Bytes>, StoreError> {
         let done = source.footer.record_bytes();
         let left = usize::try_from(source.length as u64 - done).unwrap_or(0);
         if left == 0 {
             return Ok(None);
         }
-        let (file, position, previous) =
-            (Arc::clone(&source.file), source.position + done, source.footer.chunks.last().copied());
-        let (chunk, bytes) = on_disk(move || read_chunk(&file, position, left, previous)).await?;
+        let (position, previous) = (source.position + done, source.footer.chunks.last().copied());
+        let mut wanted = left.min(CHUNK_BYTES);
+        let (chunk, bytes) = loop {
+            let file = Arc::clone(&source.file);
+            match on_disk(move || read_chunk(&file, position, wanted, previous)).await? {
+                (Cut::Chunk(chunk), bytes) => break (chunk, bytes),
+                (Cut::Needs(length), _) if wanted < length && length <= left => wanted = length,
+                (Cut::Needs(_), _) => {
+                    let damage = "a batch extends beyond the end of the segment";
+                    return Err(FormatError::Damaged(damage.to_owned()).into());
+                }
+            }
+            if wanted > LARGE_BATCH_BYTES && large.is_none() {
+                *large = self.large_batches.acquire().await.ok();
+            }
+        };
         self.bucket.pay(&self.throttle, chunk.length.into()).await;
         source.footer.chunks.push(chunk);
         Ok(Some(bytes))
@@ -194,8 +221,8 @@ impl Uploader {
         pieces: &mut Option<Box<dyn MultipartUpload>>,
     ) -> Result<Part, StoreError> {
         let path = path_of(folder, &name);
-        let (mut pending, length) = (Pending::default(), source.length);
-        while let Some(bytes) = self.next_chunk(&mut source).await? {
+        let (mut pending, length, mut large) = (Pending::default(), source.length, None);
+        while let Some(bytes) = self.next_chunk(&mut source, &mut large).await? {
             pending.push(bytes);
             while let Some(piece) = pending.take_piece(piece_bytes) {
                 let upload = match pieces.take() {
@@ -229,24 +256,25 @@ impl Uploader {
     }
 }
 
-fn read_chunk(
+/// Reads so many bytes, and returns the complete batches among them.
+pub(crate) fn read_chunk(
     file: &File,
     position: u64,
-    left: usize,
+    wanted: usize,
     previous: Option<Chunk>,
-) -> Result<(Chunk, Bytes), StoreError> {
-    let mut wanted = left.min(CHUNK_BYTES);
-    loop {
-        let mut bytes = vec![0; wanted];
-        file.read_exact_at(&mut bytes, position)?;
-        match Chunk::cut(&bytes, previous.as_ref())? {
-            Cut::Chunk(chunk) => return Ok((chunk, Bytes::from(bytes).slice(..chunk.length as usize))),
-            Cut::Needs(length) if wanted < length && length <= left => wanted = length,
-            Cut::Needs(_) => {
-                return Err(
-                    FormatError::Damaged("a batch extends beyond the end of the segment".to_owned()).into()
-                );
-            }
-        }
-    }
+) -> Result<(Cut, Bytes), StoreError> {
+    let mut bytes = vec![0; wanted];
+    file.read_exact_at(&mut bytes, position)?;
+    let cut = Chunk::cut(&bytes, previous.as_ref())?;
+    let length = if let Cut::Chunk(chunk) = &cut { chunk.length as usize } else { 0 };
+    // A slice keeps the whole buffer in memory, and only its own bytes are counted.
+    let is_wasteful = length < wanted - wanted / 8;
+    Ok((
+        cut,
+        if is_wasteful {
+            Bytes::copy_from_slice(&bytes[..length])
+        } else {
+            Bytes::from(bytes).slice(..length)
+        },
+    ))
 }
