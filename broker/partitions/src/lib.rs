@@ -16,6 +16,7 @@
 //! | [`options`] | the settings of the broker |
 //! | [`rules`] | the settings of a topic in the form that partitions need, and the checks of a client's records |
 //! | [`throttles`] | how fast replicas are copied |
+//! | `topic_queue` | lets topics take turns with work that waits for tiered storage |
 //!
 //! This crate uses `ottla-log` for files and `ottla-replica` for decisions. It knows no coordinators, requests or clients.
 
@@ -33,6 +34,7 @@ pub mod shared;
 mod tests;
 pub mod throttles;
 pub mod tier;
+mod topic_queue;
 pub mod waiter;
 
 pub use directories::log_dir::LogDir;

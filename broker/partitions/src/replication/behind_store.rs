@@ -1,18 +1,18 @@
 //! Partitions whose next records are only in tiered storage. Each has to ask the leader where to start, and then needs several syncs. A new
 //! broker can have thousands of them, so they ask beside the fetcher, a few at a time, and topics take turns.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use ottla_ids::BrokerId;
 use ottla_tier::exchange::{Answer, Question};
 use tokio::task::JoinSet;
-use uuid::Uuid;
 
 use super::peer::{Peer, PeerError};
 use crate::manager::ReplicaManager;
 use crate::shared::PartitionId;
 use crate::tier::follower::{Asking, STARTS_MAX, ask_on, connect};
+use crate::topic_queue::TopicQueue;
 
 /// Where a partition starts, or why the leader has not said it.
 pub(super) type Answered = (PartitionId, Result<(Question, Answer), String>);
@@ -23,13 +23,8 @@ type Exchange = (Vec<Asking>, Result<(Peer, Vec<Answer>), PeerError>);
 /// Those of one fetcher. Nobody may fetch them: a late answer would remove records that the leader counts on.
 #[derive(Default)]
 pub(super) struct BehindStore {
-    /// Those that have not asked yet, by topic and by their number of arrival.
-    waiting: BTreeMap<(Uuid, u64), PartitionId>,
-    /// The numbers in `waiting`.
-    arrivals: HashMap<PartitionId, u64>,
-    last_arrival: u64,
-    /// The topic that had the last turn.
-    last_topic: Uuid,
+    /// Those that have not asked yet.
+    waiting: TopicQueue,
     /// At most one.
     request: JoinSet<Exchange>,
     /// Those in the request that still want their answers.
@@ -43,16 +38,12 @@ pub(super) struct BehindStore {
 impl BehindStore {
     pub(super) fn add(&mut self, id: PartitionId) {
         self.forget(id);
-        self.last_arrival += 1;
-        self.arrivals.insert(id, self.last_arrival);
-        self.waiting.insert((id.topic_id, self.last_arrival), id);
+        self.waiting.push(id);
     }
 
     /// The partition gets no answer, even if it has asked already. So it may be fetched again.
     pub(super) fn forget(&mut self, id: PartitionId) {
-        if let Some(arrival) = self.arrivals.remove(&id) {
-            self.waiting.remove(&(id.topic_id, arrival));
-        }
+        self.waiting.remove(id);
         self.asked.remove(&id);
     }
 
@@ -66,15 +57,7 @@ impl BehindStore {
         if !self.request.is_empty() || self.starting.len() > STARTS_MAX {
             return Vec::new();
         }
-        std::iter::from_fn(|| self.take_turn()).take(STARTS_MAX).collect()
-    }
-
-    fn take_turn(&mut self) -> Option<PartitionId> {
-        let mut later_topics = self.waiting.range((self.last_topic, u64::MAX)..);
-        let id = *later_topics.next().or_else(|| self.waiting.first_key_value())?.1;
-        self.last_topic = id.topic_id;
-        self.forget(id);
-        Some(id)
+        std::iter::from_fn(|| self.waiting.pop()).take(STARTS_MAX).collect()
     }
 
     /// Sends the questions of the partitions that [`Self::take_turns`] has given.
@@ -122,6 +105,8 @@ impl BehindStore {
 
 #[cfg(test)]
 mod tests {
+    use uuid::Uuid;
+
     use super::*;
 
     #[test]

@@ -4,7 +4,7 @@
 //! A leader that was replaced without knowing it does no harm. It can upload an object that nobody lists, which goes when the log start
 //! has passed it (T2). And it can repeat a deletion that was right when it was decided (T5).
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -27,6 +27,7 @@ use super::{on_disk, rounds};
 use crate::manager::ReplicaManager;
 use crate::partition::Partition;
 use crate::shared::PartitionId;
+use crate::topic_queue::TopicQueue;
 
 /// An object lists at most so many aborted transactions, so that its footer stays small. A segment with more becomes several objects.
 const ABORTED_MAX: usize = 100_000;
@@ -66,16 +67,16 @@ pub(super) enum Turn {
     StoreIsDown,
 }
 
-/// Gives the partitions turns, one job at a time, so that one that is far behind does not hold up the others.
+/// Gives the topics turns, and the partitions of each topic, one job at a time, so that one that is far behind does not hold up the others.
 pub(super) async fn run(manager: &Arc<ReplicaManager>, store: &Arc<TierStore>) {
     let mut rounds = rounds(manager);
-    let (mut waiting, mut known) = (VecDeque::new(), HashSet::<PartitionId>::new());
+    let (mut waiting, mut known) = (TopicQueue::default(), HashSet::<PartitionId>::new());
     let mut running = JoinSet::new();
     let mut is_paused = false;
     loop {
         let pool = manager.current_number("remote.log.manager.copier.thread.pool.size");
         while !is_paused && (running.len() as u64) < if store.is_up() { pool } else { 1 } {
-            let Some(id) = waiting.pop_front() else { break };
+            let Some(id) = waiting.pop() else { break };
             let (manager, store) = (Arc::clone(manager), Arc::clone(store));
             running.spawn(async move { (id, take_turn(&manager, &store, id).await) });
         }
@@ -83,11 +84,18 @@ pub(super) async fn run(manager: &Arc<ReplicaManager>, store: &Arc<TierStore>) {
             _ = rounds.tick() => {
                 is_paused = false;
                 let leads = |partition: &Arc<Partition>| partition.is_leader() && partition.rules().tier().is_some();
-                let leaders = manager.partitions().into_iter().filter(leads).map(|partition| partition.id());
-                waiting.extend(leaders.filter(|id| known.insert(*id)));
+                let leaders = manager.partitions().into_iter().filter(leads);
+                for partition in leaders.filter(|partition| known.insert(partition.id())) {
+                    // These may need the slices of their topic, and the store remembers those of only a few topics.
+                    if store.is_read_only() || partition.recovered.is_some() {
+                        waiting.push_in_order(partition.id());
+                    } else {
+                        waiting.push(partition.id());
+                    }
+                }
             }
             Some(ended) = running.join_next() => match ended {
-                Ok((id, Turn::GoesOn)) => waiting.push_back(id),
+                Ok((id, Turn::GoesOn)) => waiting.push(id),
                 Ok((id, turn)) => {
                     known.remove(&id);
                     is_paused |= turn == Turn::StoreIsDown;
@@ -95,7 +103,7 @@ pub(super) async fn run(manager: &Arc<ReplicaManager>, store: &Arc<TierStore>) {
                 Err(error) => {
                     tracing::error!(%error, "work with tiered storage failed unexpectedly");
                     // Nobody knows which partition it was. Two jobs for one partition only waste an upload.
-                    known = waiting.iter().copied().collect();
+                    known = waiting.partitions().collect();
                 }
             },
         }
