@@ -123,6 +123,8 @@ pub(super) async fn adopt(store: &TierStore, asking: Vec<Asking>, answers: Vec<A
         match store.check(&folder, newest).await {
             Ok(()) => _ = on_disk(move || partition.as_tier_follower().adopt_parts(&question, &parts)).await,
             Err(StoreError::Store(_)) => return,
+            // Somebody has turned tiered storage off since the question, and that deletes the folder.
+            Err(_) if partition.rules().tier().is_none_or(|rules| rules.generation != folder.generation) => {}
             // Retention may have deleted it a moment ago.
             Err(_) if newest.object.is_below(partition.view().log_start_offset.0) => {}
             Err(error) => {

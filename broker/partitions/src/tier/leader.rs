@@ -121,6 +121,8 @@ pub(super) async fn take_turn(manager: &ReplicaManager, store: &TierStore, id: P
     let (is_deletion, is_survey) = (matches!(job, Job::Delete(_)), matches!(job, Job::Survey { .. }));
     let done = match carry_out(manager, store, &folder, job).await {
         Ok(done) => done,
+        // The deletion of its folder may have hit it. That is no reason for other topics to wait.
+        Err(_) if is_abandoned(manager, &folder.topic()) => return Turn::Rests,
         // The store logs an outage. One that only refuses deletions must not stop uploads.
         Err(StoreError::Store(_) | StoreError::NotOwner(_)) => {
             return if is_deletion { Turn::Rests } else { Turn::StoreIsDown };
