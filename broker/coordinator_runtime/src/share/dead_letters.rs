@@ -19,17 +19,19 @@ use ottla_metadata::image::MetadataImage;
 use ottla_partitions::{Isolation, Partition, ReplicaManager};
 use ottla_proto::controller as proto;
 use ottla_security::asker::{Asker, user_share};
-use ottla_security::turns::Turns;
+use ottla_security::turns::{Turn, Turns};
 use ottla_wire::encode::Records;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::{ProduceRequest, produce_request};
 use ottla_wire::records::Batches;
+use tokio::sync::AcquireError;
 use uuid::Uuid;
 
 use super::batches::{READ_BYTES_MAX, read};
 use super::live::LivePartition;
 use super::settings::{copies_records, dead_letter_topic};
 use super::{ShareCounters, ShareFoundation};
+use crate::caller::Caller;
 use crate::peers::{Peers, PeersError};
 
 /// What a topic must say to take dead letters.
@@ -162,11 +164,12 @@ impl DeadLetterWriter {
         live: &LivePartition,
         letters: &[DeadLetters],
     ) -> Result<Vec<DeadLetters>, Failure> {
-        let image = self.replicas.image();
+        // Each share-partition can wait here, so it keeps no image meanwhile, and the large futures are in boxes.
         let group_id = &live.key.group_id;
-        let mut target = self.target(&image, live, letters)?;
+        let mut target = self.target(&self.replicas.image(), live, letters)?;
         if target.is_none() {
-            self.create_topic(dead_letter_topic(&image, group_id), letters).await?;
+            let name = dead_letter_topic(&self.replicas.image(), group_id).to_owned();
+            Box::pin(self.create_topic(&name, letters)).await?;
             tokio::time::sleep(CREATION_PAUSE).await;
             target = self.target(&self.replicas.image(), live, letters)?;
         }
@@ -177,8 +180,21 @@ impl DeadLetterWriter {
         let asker = caller.owner().cloned().unwrap_or_default();
         // Nobody closes the semaphores, so this does not fail.
         let turn = self.turns.writes.take(&asker).await;
-        let contents = if copies_records(&image, group_id) {
-            self.turns.contents(&asker, &live.replica, letters, target.bytes_max).await
+        Box::pin(self.write_in_turn(live, letters, target, (&caller, &asker), turn)).await
+    }
+
+    async fn write_in_turn(
+        &self,
+        live: &LivePartition,
+        letters: &[DeadLetters],
+        target: Target,
+        (caller, asker): (&Caller, &Asker),
+        turn: Result<Turn, AcquireError>,
+    ) -> Result<Vec<DeadLetters>, Failure> {
+        let group_id = &live.key.group_id;
+        let copies = copies_records(&self.replicas.image(), group_id);
+        let contents = if copies {
+            self.turns.contents(asker, &live.replica, letters, target.bytes_max).await
         } else {
             Contents::default()
         };

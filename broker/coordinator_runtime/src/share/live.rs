@@ -15,12 +15,13 @@ use tokio::sync::oneshot;
 use crate::caller::Caller;
 use crate::client_memory::{ClientMemory, Taken};
 
-/// Estimated memory for a share-partition without its group's id.
-const LIVE_BYTES: usize = 2_048;
+/// Estimated memory for a share-partition without its group's id: about 1,300 bytes for itself and the first node of its ranges, and the
+/// tasks that wait to load it, or to write its state and its dead letters.
+const LIVE_BYTES: usize = 4_096;
 /// How often a byte of that id counts: the requests to the share coordinator have copies.
 const GROUP_ID_COPIES: usize = 4;
-/// Estimated memory for a range of offsets that have the same state.
-const RANGE_BYTES: usize = 128;
+/// Estimated memory for a range of offsets that have the same state: its place in a half-empty node, and in a write that waits.
+const RANGE_BYTES: usize = 192;
 /// So many ranges are part of [`LIVE_BYTES`]. Members that process their records in order can go on with these when no memory is left.
 const RANGES_INCLUDED: usize = 8;
 
@@ -131,6 +132,11 @@ impl LivePartition {
         if let Some(at) = inner.interests.iter().position(is_it) {
             inner.interests.swap_remove(at);
         }
+        // No limit counts the room that fetches leave behind.
+        let count = inner.interests.len();
+        if inner.interests.capacity() > 4 * (count + 1) {
+            inner.interests.shrink_to(2 * count);
+        }
     }
 
     /// Tells clients that wait for records to look again.
@@ -171,6 +177,7 @@ mod tests {
     use ottla_coordinator::share_partition::{
         AcknowledgeType, Acknowledgement, AcquireMode, FetchedBatch, ShareLimits, Wanted,
     };
+    use ottla_partitions::waiter::InterestKind;
 
     use super::*;
 
@@ -196,5 +203,18 @@ mod tests {
         assert_eq!(machine.ranges_after(&rest), 1_001, "a whole range needs no memory");
         drop(memory);
         assert_eq!(all.needed_and_max().0, 0);
+    }
+
+    #[tokio::test]
+    async fn fetches_that_have_waited_leave_no_room_behind() {
+        let dir = tempfile::tempdir().unwrap();
+        let (replicas, _grant) = crate::test_replicas::led(dir.path());
+        let memory = RangesMemory::take(&ClientMemory::new("tests", usize::MAX), None, "g").unwrap();
+        let key = ShareKey { group_id: "g".into(), topic_id: uuid::Uuid::nil(), partition: 0 };
+        let live = LivePartition::new(key, 5, replicas.by_name(ottla_test_images::TOPIC, 0).unwrap(), memory);
+        let interest = FetchInterest::new(InterestKind::Consumer);
+        (0..1_000).for_each(|slot| live.add_interest(&interest, slot));
+        (0..1_000).for_each(|slot| live.remove_interest(&interest, slot));
+        assert!(live.lock().interests.capacity() <= 4);
     }
 }

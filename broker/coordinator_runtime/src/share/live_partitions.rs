@@ -422,3 +422,44 @@ fn partition_error(error: ErrorCode) -> ErrorCode {
         _ => ErrorCode::UnknownServerError,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use ottla_coordinator::share_partition::ShareLimits;
+    use ottla_test_images::{TOPIC, image};
+
+    use super::*;
+    use crate::share::tests::service;
+    use crate::test_replicas::led;
+
+    /// Share-partitions of a group without sessions. They are loaded and have nothing to save.
+    fn loaded(dir: &std::path::Path, count: i32) -> (Arc<LivePartitions>, Vec<Arc<LivePartition>>) {
+        let (replicas, _grant) = led(dir);
+        replicas.apply_image(&image(1, 1, 1, (5, 1), &[1]), None);
+        let replica = replicas.by_name(TOPIC, 0).unwrap();
+        let partitions = Arc::clone(&service(replicas).partitions);
+        for partition in 0..count {
+            let key = ShareKey { group_id: "g".into(), topic_id: Uuid::nil(), partition };
+            let memory = RangesMemory::take(&partitions.memory, None, "g").unwrap();
+            let live = LivePartition::new(key.clone(), 5, Arc::clone(&replica), memory);
+            live.lock().machine = SharePartition::restore(ShareLimits::default(), 0, &[]).ok();
+            partitions.by_key.lock().insert(key, live);
+        }
+        let all = partitions.all();
+        (partitions, all)
+    }
+
+    #[tokio::test]
+    async fn the_tasks_of_a_share_partition_fit_into_what_it_counts() {
+        let dir = tempfile::tempdir().unwrap();
+        let (partitions, all) = loaded(dir.path(), 1);
+        let write =
+            StateWrite { number: 1, start_offset: 0, delivery_complete_count: 0, batches: Vec::new() };
+        let sizes = [
+            size_of_val(&partitions.load(&all[0], &Asker::default())),
+            size_of_val(&partitions.write(&all[0], write)),
+            size_of_val(&partitions.dead_letters.write_all(&all[0], || ())),
+        ];
+        assert!(sizes.iter().all(|bytes| *bytes <= 1_024), "{sizes:?}");
+    }
+}

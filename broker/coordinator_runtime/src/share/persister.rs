@@ -48,6 +48,10 @@ const STATE_RECORD_BYTES: usize = 128;
 const LOADS_MAX: usize = 128;
 /// And those of one client.
 const LOADS_PER_CLIENT_MAX: usize = 32;
+/// States that are written at the same time. The locks of all of a client's share-partitions can expire at once.
+const WRITES_MAX: usize = 2_048;
+/// And those of one client.
+const WRITES_PER_CLIENT_MAX: usize = 512;
 
 /// One question: a command, or `None` for what is known.
 struct Question<'a> {
@@ -64,6 +68,8 @@ pub(super) struct Persister {
     elsewhere: Peers,
     /// For the requests that load, initialize or delete share-partitions.
     turns: Turns,
+    /// For those that write them.
+    writes: Turns,
     /// Held while the topic of share states is created. It says when the controller last refused the topic.
     creation: tokio::sync::Mutex<Option<Instant>>,
     state_topic: proto::NewTopic,
@@ -77,6 +83,7 @@ impl Persister {
             here: Arc::clone(here),
             elsewhere: Peers::new("ottla-share", ANSWER_TIMEOUT),
             turns: Turns::new(LOADS_MAX, LOADS_PER_CLIENT_MAX),
+            writes: Turns::new(WRITES_MAX, WRITES_PER_CLIENT_MAX),
             creation: tokio::sync::Mutex::default(),
             state_topic: foundation.state_topic.clone(),
             controller: foundation.controller.clone(),
@@ -96,7 +103,8 @@ impl Persister {
         command: &Command,
         owner: Option<&Asker>,
     ) -> Result<ReadState, Refused> {
-        self.ask(&Question { key, command: Some(command), owner }).await
+        // Asking needs kilobytes. Without the box, each task would have them while it still waits for its turn.
+        Box::pin(self.ask(&Question { key, command: Some(command), owner })).await
     }
 
     /// As `persist`, for a client: it waits until the client is within its rate, and counts the record for it.
@@ -111,12 +119,9 @@ impl Persister {
         caller.wait().await;
         caller.count(STATE_RECORD_BYTES + key.group_id.len() + batches);
         let owner = caller.owner();
-        // One request can initialize or delete thousands of states, so clients take turns. A client that waits for its rate has none.
-        let _turn = if matches!(command, Command::Write { .. }) {
-            None
-        } else {
-            Some(self.turn(&owner.cloned().unwrap_or_default()).await)
-        };
+        // One request can change thousands of states, so clients take turns. A client that waits for its rate has none.
+        let turns = if matches!(command, Command::Write { .. }) { &self.writes } else { &self.turns };
+        let _turn = turns.take(&owner.cloned().unwrap_or_default()).await;
         self.persist(key, command, owner).await.map(drop)
     }
 

@@ -158,7 +158,7 @@ async fn what_a_snapshot_replaces_goes_only_when_the_snapshot_is_committed() {
 }
 
 /// It has no controller, so it cannot make its state topic.
-fn service(replicas: Arc<ReplicaManager>) -> Arc<ShareService> {
+pub(super) fn service(replicas: Arc<ReplicaManager>) -> Arc<ShareService> {
     ShareService::new(
         ShareOptions::default(),
         ShareFoundation {
