@@ -294,7 +294,7 @@ impl LivePartitions {
                 self.write_dead_letters(live);
             }
         }
-        self.drop_unused(&live.key.group_id);
+        self.drop_if_unused(live);
     }
 
     /// Nobody waits for what is left to save, except dead letters.
@@ -350,6 +350,14 @@ impl LivePartitions {
         }
     }
 
+    /// The same for one share-partition. All of a group's can finish their writes together, so each must not look at the others.
+    fn drop_if_unused(&self, live: &Arc<LivePartition>) {
+        let is_used = self.sessions.lock().has_group(&live.key.group_id);
+        if !is_used && live.is_saved() {
+            self.give_up(live, ErrorCode::NotLeaderOrFollower);
+        }
+    }
+
     /// The time that the locks of records go by.
     pub(super) fn now_ms(&self) -> u64 {
         self.clock.monotonic_ms()
@@ -363,16 +371,18 @@ impl LivePartitions {
     /// Takes back what members have had for too long, for as long as the broker runs.
     async fn expire_locks(self: Arc<Self>) {
         loop {
-            let all = self.all();
             let mut next_ms: Option<u64> = None;
             let now_ms = self.now_ms();
-            for live in &all {
+            // The list goes before the wait. Otherwise it would keep the memory of share-partitions that end meanwhile.
+            for live in &self.all() {
                 let mut inner = live.lock();
                 let Some(machine) = &mut inner.machine else { continue };
-                if machine.next_expiry_ms().is_some_and(|at_ms| at_ms <= now_ms) {
-                    // What becomes of a record that comes back is up to the group as it is set now.
-                    machine.set_limits(self.settings.of(&live.key.group_id).limits);
+                if machine.next_expiry_ms().is_none_or(|at_ms| at_ms > now_ms) {
+                    next_ms = next_ms.into_iter().chain(machine.next_expiry_ms()).min();
+                    continue;
                 }
+                // What becomes of a record that comes back is up to the group as it is set now.
+                machine.set_limits(self.settings.of(&live.key.group_id).limits);
                 let before = machine.acquired();
                 let is_changed = machine.expire_locks(now_ms);
                 let expired = before - machine.acquired();
@@ -386,7 +396,9 @@ impl LivePartitions {
             }
             match next_ms {
                 Some(at_ms) => {
-                    let wait = Duration::from_millis(at_ms.saturating_sub(now_ms));
+                    // With many share-partitions, this takes only a part of a worker's time.
+                    let pause_ms = 4 * self.now_ms().saturating_sub(now_ms);
+                    let wait = Duration::from_millis(at_ms.saturating_sub(now_ms).max(pause_ms));
                     tokio::time::sleep(wait.clamp(LOCK_CHECK_MIN, LOCK_CHECK_MAX)).await;
                 }
                 None => self.lock_taken.notified().await,
@@ -461,5 +473,18 @@ mod tests {
             size_of_val(&partitions.dead_letters.write_all(&all[0], || ())),
         ];
         assert!(sizes.iter().all(|bytes| *bytes <= 1_024), "{sizes:?}");
+    }
+
+    #[tokio::test]
+    async fn a_write_gives_up_only_its_own_share_partition_and_the_timer_keeps_none() {
+        let dir = tempfile::tempdir().unwrap();
+        let (partitions, all) = loaded(dir.path(), 2);
+        // The timer looks at both, and then waits for a lock.
+        tokio::time::sleep(LOCK_CHECK_MIN).await;
+        partitions.drop_if_unused(&all[0]);
+        assert_eq!(partitions.all().len(), 1);
+        partitions.drop_if_unused(&all[1]);
+        drop(all);
+        assert_eq!(partitions.memory.needed_and_max().0, 0);
     }
 }
