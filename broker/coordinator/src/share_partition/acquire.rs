@@ -66,6 +66,8 @@ impl SharePartition {
     ) -> Vec<AcquiredRecords> {
         let mut acquired: Vec<AcquiredRecords> = Vec::new();
         let mut taken = 0;
+        // Counting takes time for each range, so it is done once, at the first batch with new offsets.
+        let mut room: Option<i64> = None;
         // Offsets after the end can only be acquired in order.
         let mut cursor = from.max(self.start);
         for batch in batches {
@@ -85,12 +87,13 @@ impl SharePartition {
                 continue;
             }
             let left = wanted.records_max - taken;
-            let room = self.limits.record_locks - self.unfinished();
             if left <= 0 {
                 break;
             }
             let mut last = batch.last;
-            if last >= self.end && room <= 0 {
+            if last >= self.end
+                && *room.get_or_insert_with(|| self.limits.record_locks - self.unfinished()) <= 0
+            {
                 // What came back may be given, what is new may not.
                 last = self.end - 1;
             }
@@ -98,10 +101,12 @@ impl SharePartition {
                 AcquireMode::BatchOptimized => i64::MAX,
                 AcquireMode::RecordLimit => left,
             };
+            let end = self.end;
             for part in self.acquire_range(now_ms, member, cursor, last, most) {
                 taken += part.len();
                 append(&mut acquired, part, wanted.batch_size);
             }
+            room = room.map(|room| room - (self.end - end));
             if last < batch.last {
                 break;
             }

@@ -529,3 +529,18 @@ proptest! {
         prop_assert!(has_dead_letters || world.letters.is_empty());
     }
 }
+
+/// This takes minutes if the ranges are counted for each batch.
+#[test]
+fn many_batches_are_passed_quickly_among_many_ranges() {
+    let state = |at: i64| StateBatch {
+        first_offset: at,
+        last_offset: at,
+        delivery_state: if at == 0 { 0 } else { 2 },
+        delivery_count: i16::from(at % 2 == 0),
+    };
+    let mut partition =
+        SharePartition::restore(LIMITS, 0, &(0..100_000).map(state).collect::<Vec<_>>()).unwrap();
+    let fetched: Vec<_> = (0..100_100).map(|at| (at, at)).collect();
+    assert_eq!(acquire(&mut partition, 0, "a", &fetched), [(0, 0, 2), (100_000, 100_008, 1)]);
+}

@@ -24,6 +24,10 @@ const GROUP_ID_COPIES: usize = 4;
 const RANGE_BYTES: usize = 192;
 /// So many ranges are part of [`LIVE_BYTES`]. Members that process their records in order can go on with these when no memory is left.
 const RANGES_INCLUDED: usize = 8;
+/// Ranges of one share-partition. Each fetch and each acknowledgement looks at all of them.
+const RANGES_MAX: usize = 40_000;
+/// With so many, members get no new records. The rest is for the acknowledgements of the records that they have.
+const RANGES_FOR_NEW_RECORDS_MAX: usize = 30_000;
 
 /// What became of what a member said.
 pub(crate) type AcknowledgeOutcome = Result<(), ErrorCode>;
@@ -73,6 +77,16 @@ impl RangesMemory {
 
     pub(super) fn has_room_for(&self, ranges: usize) -> bool {
         self.taken.has_room_for(self.bytes(ranges))
+    }
+
+    /// Whether acknowledgements may change the number of ranges like this.
+    pub(super) fn may_grow(&self, before: usize, after: usize) -> bool {
+        after <= RANGES_MAX.max(before) && self.has_room_for(after)
+    }
+
+    /// Whether members may get new records, which need another range.
+    pub(super) fn may_add_to(&self, ranges: usize) -> bool {
+        ranges < RANGES_FOR_NEW_RECORDS_MAX && self.has_room_for(ranges + 1)
     }
 
     pub(super) fn note(&mut self, ranges: usize) {
@@ -216,5 +230,13 @@ mod tests {
         (0..1_000).for_each(|slot| live.add_interest(&interest, slot));
         (0..1_000).for_each(|slot| live.remove_interest(&interest, slot));
         assert!(live.lock().interests.capacity() <= 4);
+    }
+
+    #[test]
+    fn a_share_partition_has_only_so_many_ranges_however_much_memory_is_left() {
+        let memory = RangesMemory::take(&ClientMemory::new("tests", usize::MAX), None, "g").unwrap();
+        assert!(memory.may_grow(1, RANGES_MAX) && !memory.may_grow(1, RANGES_MAX + 1));
+        assert!(memory.may_grow(2 * RANGES_MAX, 2 * RANGES_MAX), "a loaded state can have more");
+        assert!(memory.may_add_to(1) && !memory.may_add_to(RANGES_FOR_NEW_RECORDS_MAX));
     }
 }

@@ -190,7 +190,7 @@ impl LivePartitions {
             let Inner { machine, memory, .. } = &mut *inner;
             let machine = machine.as_mut().ok_or(ErrorCode::InvalidRecordState)?;
             // One byte of a request can make a range. The member keeps its records, as after a write that failed.
-            if !memory.has_room_for(machine.ranges_after(said)) {
+            if !memory.may_grow(machine.ranges_count(), machine.ranges_after(said)) {
                 return Err(ErrorCode::CoordinatorNotAvailable);
             }
             machine.set_limits(settings.limits);

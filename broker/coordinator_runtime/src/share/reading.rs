@@ -22,7 +22,7 @@ use super::settings::{GroupSettings, Settings};
 use super::{ShareCounters, ShareService};
 use crate::caller::Caller;
 
-/// A fetch that has found records stops when it has read so many bytes. It may send only a few of them.
+/// A fetch stops when it has read so many bytes in one look. It may send only a few of them, or none.
 const LOOKED_AT_BYTES_MAX: usize = 16 * READ_BYTES_MAX;
 
 /// A ShareFetch, as far as reading goes.
@@ -275,6 +275,11 @@ impl<'a> Fetching<'a> {
             bytes_left =
                 bytes_left.saturating_sub(answer.records.as_ref().map_or(0, |records| records.length));
             looked_at_bytes += answer.looked_at_bytes;
+            // Only markers or aborted records. If there were too many of those, the empty answer ends the fetch.
+            let is_empty = answer.error == ErrorCode::None && answer.acquired.is_empty();
+            if is_empty && looked_at_bytes < LOOKED_AT_BYTES_MAX {
+                continue;
+            }
             files_left -= usize::from(answer.records.is_some());
             found.push(answer);
         }
@@ -300,7 +305,7 @@ impl<'a> Fetching<'a> {
         let Inner { machine, memory, .. } = &mut *inner;
         let machine = machine.as_mut()?;
         // Without memory for another range, members get only the records that came back. Those make room when they are finished.
-        let has_room = memory.has_room_for(machine.ranges_count() + 1);
+        let has_room = memory.may_add_to(machine.ranges_count());
         machine.set_limits(if has_room {
             settings.limits
         } else {
@@ -367,7 +372,14 @@ impl<'a> Fetching<'a> {
         let fetched = fetched(&batches, &result);
         let now_ms = self.partitions.now_ms();
         let acquired = machine.acquire(now_ms, member_id, offset, &fetched, wanted);
-        let (first, last) = (acquired.first()?.first, acquired.last()?.last);
+        let looked_at_bytes = slice.length.min(READ_BYTES_MAX);
+        let (Some(first), Some(last)) = (acquired.first(), acquired.last()) else {
+            return Some(SharePartitionAnswer {
+                looked_at_bytes,
+                ..SharePartitionAnswer::refused(partition, ErrorCode::None)
+            });
+        };
+        let (first, last) = (first.first, last.last);
         let records = acquired.iter().map(|part| usize::try_from(part.last - part.first + 1).unwrap_or(0));
         self.counters.acquired_records.add(records.sum());
         // Only the batches that something was taken of are sent.
@@ -389,7 +401,7 @@ impl<'a> Fetching<'a> {
             current_leader: None,
             records: Some(records),
             acquired,
-            looked_at_bytes: slice.length.min(READ_BYTES_MAX),
+            looked_at_bytes,
         })
     }
 }
