@@ -35,6 +35,10 @@ pub const SHARE_PARTITIONS_MAX: usize = 1_000_000;
 /// Batches of states of one share-partition. A write with more is refused with INVALID_REQUEST: a partition's leader has
 /// no more than it may have locks.
 pub const STATE_BATCHES_MAX: usize = 100_000;
+/// Batches that a state can grow to. Its snapshot must fit into a record batch of 1 MiB, or the log could never be shortened.
+const SNAPSHOT_BATCHES_MAX: usize = 50_000;
+/// [`ShareStates::maintain`] stops at so many bytes of records.
+const UPKEEP_BYTES_MAX: usize = 8 << 20;
 /// No start offset is known yet: the leader of the partition finds it by `share.auto.offset.reset`.
 pub const NO_START_OFFSET: i64 = -1;
 /// In [`Command::Initialize`]: a new share-partition begins at the first record. If the log begins later, the leader starts there.
@@ -390,6 +394,7 @@ impl ShareStates {
         }
         // A batch can cut another one in two.
         let room = self.bytes_left.map_or(usize::MAX, |left| left / std::mem::size_of::<StateBatch>());
+        let room = room.min(SNAPSHOT_BATCHES_MAX.saturating_sub(known.batches.len()));
         if 2 * batches.len() > room {
             let start = if *start_offset < 0 { known.start_offset } else { *start_offset };
             if merge(&known.batches, batches, start).len() > BATCHES_ALWAYS.max(known.batches.len() + room) {
@@ -596,7 +601,14 @@ impl ShareStates {
             Some(records::snapshot(key, &fresh))
         });
         // Of one that was not encodable nothing would be in the log.
-        gone.chain(cold).filter_map(Result::ok).take(at_most).collect()
+        let records = gone.chain(cold).filter_map(Result::ok).take(at_most);
+        let mut bytes = 0;
+        let fits = |record: &CoordinatorRecord| {
+            let before = bytes;
+            bytes += record.bytes();
+            before < UPKEEP_BYTES_MAX
+        };
+        records.take_while(fits).collect()
     }
 }
 

@@ -263,3 +263,22 @@ proptest! {
         prop_assert!(merged.windows(2).all(|two| two[0].last_offset < two[1].first_offset));
     }
 }
+
+#[test]
+fn batches_that_become_one_leave_no_room_behind() {
+    let every_other = |from: i64| (from..10_000).step_by(2).map(|at| batch(at, at, 2, 1)).collect::<Vec<_>>();
+    let merged = merge(&every_other(1), &every_other(2), 0);
+    assert_eq!((merged.capacity(), merged), (1, vec![batch(1, 9_999, 2, 1)]));
+}
+
+#[test]
+fn the_snapshot_of_the_largest_state_fits_into_a_record_batch() {
+    let mut log = Log::new(9);
+    log.run(Command::Initialize { state_epoch: 0, start_offset: 0 }).unwrap();
+    let scattered: Vec<_> = (1..).take(SNAPSHOT_BATCHES_MAX).map(|at| batch(2 * at, 2 * at, 2, 1)).collect();
+    log.write(0, 0, &scattered).unwrap();
+    let one_more = [batch(1 << 40, 1 << 40, 2, 1)];
+    assert_eq!(log.write(0, 0, &one_more).unwrap_err(), ErrorCode::CoordinatorNotAvailable);
+    let snapshot = &log.states.maintain(400_000, 1, |_| true)[0];
+    assert!(snapshot.bytes() + crate::group::GROUP_ID_BYTES_MAX < 1 << 20);
+}

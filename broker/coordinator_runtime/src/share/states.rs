@@ -24,7 +24,9 @@ use crate::log::{Found, Machine, found};
 use crate::shard::{self, Beside, Coordinator, Regularly, Shard};
 
 /// Records of one round of upkeep.
-const UPKEEP_RECORDS_MAX: usize = 500;
+const UPKEEP_RECORDS_MAX: usize = 10_000;
+/// Bytes of these records in one append, unless a single one has more. The log refuses batches of more than about 1 MiB.
+const UPKEEP_APPEND_BYTES_MAX: usize = 256 << 10;
 
 /// The answer to a client.
 pub(super) type Reply = Result<Option<ReadState>, Refused>;
@@ -134,10 +136,26 @@ impl StateCoordinator {
         let image = self.replicas.image();
         let is_there = |key: &ShareKey| is_partition(&image, key);
         let records = self.states.maintain(now.wall_ms, UPKEEP_RECORDS_MAX, is_there);
-        if !records.is_empty() {
+        for records in in_appends(records) {
             self.append(records, Pending { is_upkeep: true, ..Pending::default() }, effects);
         }
     }
+}
+
+/// See [`UPKEEP_APPEND_BYTES_MAX`].
+fn in_appends(records: Vec<CoordinatorRecord>) -> Vec<Vec<CoordinatorRecord>> {
+    let (mut appends, mut bytes) = (Vec::<Vec<_>>::new(), 0);
+    for record in records {
+        bytes += record.bytes();
+        match appends.last_mut() {
+            Some(last) if bytes <= UPKEEP_APPEND_BYTES_MAX => last.push(record),
+            _ => {
+                bytes = record.bytes();
+                appends.push(vec![record]);
+            }
+        }
+    }
+    appends
 }
 
 /// Whether there is such a partition.
@@ -296,5 +314,17 @@ impl Shard<StateCoordinator> {
         })?;
         let told = reply.await.unwrap_or_else(|_| Err(ErrorCode::NotCoordinator.into()));
         told.map(Option::unwrap_or_default)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_snapshots_go_into_appends_of_their_own() {
+        let record = |kib: usize| CoordinatorRecord { key: vec![0; kib << 10].into(), value: None };
+        let appends = in_appends([1, 1, 900, 900, 100, 100, 100].map(record).into());
+        assert_eq!(appends.iter().map(Vec::len).collect::<Vec<_>>(), [2, 1, 1, 2, 1]);
     }
 }
