@@ -296,6 +296,7 @@ fn share(properties: &Properties) -> ShareOptions {
         write_timeout_ms: ms(properties, "share.coordinator.write.timeout.ms"),
         prune_interval_ms: ms(properties, "share.coordinator.state.topic.prune.interval.ms"),
         sessions_max: size(properties, "group.share.max.share.sessions"),
+        group_size_max: size(properties, "group.share.max.size"),
         limits: ShareLimits {
             delivery_count: i16::try_from(delivery_count).unwrap_or(i16::MAX),
             record_locks: get_i64(properties, "group.share.partition.max.record.locks"),

@@ -6,7 +6,7 @@
 //!
 //! A broker keeps at most `group.share.max.share.sessions`. When there are so many, a new one takes the place of one of the client that has
 //! the most, so that no client can use them all. If the new session's client already has as many as the others, the session is refused
-//! with SHARE_SESSION_LIMIT_REACHED.
+//! with SHARE_SESSION_LIMIT_REACHED. The partitions of all sessions are shared out in the same way.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,6 +21,8 @@ pub const INITIAL_EPOCH: i32 = 0;
 pub const FINAL_EPOCH: i32 = -1;
 /// Partitions of one session. One more is refused with INVALID_REQUEST.
 pub const SESSION_PARTITIONS_MAX: usize = 10_000;
+/// Partitions of all sessions of a broker. Each needs 20 bytes, and a client can name partitions that do not exist.
+const ALL_PARTITIONS_MAX: usize = 2_000_000;
 
 /// A partition.
 pub type Partition = (Uuid, i32);
@@ -82,13 +84,13 @@ pub struct SessionFetch<'a> {
 pub struct SessionFetched {
     /// The partitions to check, in this order.
     pub partitions: Vec<Partition>,
-    /// The session that had to make room.
-    pub ended: Option<SessionKey>,
+    /// The sessions that had to make room.
+    pub ended: Vec<SessionKey>,
 }
 
 impl From<Vec<Partition>> for SessionFetched {
     fn from(partitions: Vec<Partition>) -> Self {
-        Self { partitions, ended: None }
+        Self { partitions, ended: Vec::new() }
     }
 }
 
@@ -96,15 +98,24 @@ impl From<Vec<Partition>> for SessionFetched {
 #[derive(Debug)]
 pub struct ShareSessions {
     sessions_max: usize,
+    /// When a session ends, the broker looks at all records that its group has in flight, and a group's sessions can all end at once.
+    of_group_max: usize,
+    partitions_max: usize,
     sessions: BTreeMap<SessionKey, ShareSession>,
     /// Sessions begun so far.
     begun: u64,
 }
 
 impl ShareSessions {
-    /// None yet.
-    pub fn new(sessions_max: usize) -> Self {
-        Self { sessions_max, sessions: BTreeMap::new(), begun: 0 }
+    /// None yet. `group_size_max`: the members of a group. Each has one session, and may have left another one behind.
+    pub fn new(sessions_max: usize, group_size_max: usize) -> Self {
+        Self {
+            sessions_max,
+            of_group_max: group_size_max.saturating_mul(2),
+            partitions_max: ALL_PARTITIONS_MAX,
+            sessions: BTreeMap::new(),
+            begun: 0,
+        }
     }
 
     /// Sessions, and their partitions.
@@ -122,20 +133,29 @@ impl ShareSessions {
                 .map(|_| SessionFetched::default())
                 .ok_or(ErrorCode::ShareSessionNotFound),
             INITIAL_EPOCH => self.begin(key, fetch),
-            epoch => {
-                let session = self.sessions.get_mut(key).ok_or(ErrorCode::ShareSessionNotFound)?;
-                if session.epoch != epoch {
-                    return Err(ErrorCode::InvalidShareSessionEpoch);
-                }
-                update(&mut session.partitions, fetch)?;
-                session.epoch = next(epoch);
-                session.connection = fetch.connection;
-                if !session.partitions.is_empty() {
-                    session.partitions.rotate_left(1);
-                }
-                Ok(session.partitions.clone().into())
-            }
+            _ => self.go_on(key, fetch),
         }
+    }
+
+    fn go_on(&mut self, key: &SessionKey, fetch: SessionFetch<'_>) -> Result<SessionFetched, ErrorCode> {
+        let session = self.sessions.get(key).ok_or(ErrorCode::ShareSessionNotFound)?;
+        if session.epoch != fetch.epoch {
+            return Err(ErrorCode::InvalidShareSessionEpoch);
+        }
+        let mut partitions = session.partitions.clone();
+        update(&mut partitions, fetch)?;
+        if !partitions.is_empty() {
+            partitions.rotate_left(1);
+        }
+        let session = ShareSession {
+            epoch: next(fetch.epoch),
+            partitions,
+            connection: fetch.connection,
+            owner: Arc::clone(&session.owner),
+            user: Arc::clone(&session.user),
+            number: session.number,
+        };
+        self.put(key.clone(), session)
     }
 
     fn begin(&mut self, key: &SessionKey, fetch: SessionFetch<'_>) -> Result<SessionFetched, ErrorCode> {
@@ -144,37 +164,69 @@ impl ShareSessions {
         }
         let mut partitions = Vec::new();
         update(&mut partitions, fetch)?;
-        let mut ended = None;
-        if !self.sessions.contains_key(key) && self.sessions.len() >= self.sessions_max {
-            let makes_room =
-                self.newest_of_the_greediest(fetch).ok_or(ErrorCode::ShareSessionLimitReached)?;
-            self.sessions.remove(&makes_room);
-            ended = Some(makes_room);
+        if !self.sessions.contains_key(key) && self.of_group(&key.group_id).count() >= self.of_group_max {
+            return Err(ErrorCode::ShareSessionLimitReached);
         }
         self.begun += 1;
         let session = ShareSession {
             epoch: next(INITIAL_EPOCH),
-            partitions: partitions.clone(),
+            partitions,
             connection: fetch.connection,
             owner: fetch.owner.into(),
             user: fetch.user.into(),
             number: self.begun,
         };
-        let key = SessionKey { group_id: key.group_id.detached(), member_id: key.member_id.detached() };
+        self.put(
+            SessionKey { group_id: key.group_id.detached(), member_id: key.member_id.detached() },
+            session,
+        )
+    }
+
+    /// Adds or replaces a session, and ends those that must make room for it. A session that is there keeps its copy of the key.
+    fn put(&mut self, key: SessionKey, mut session: ShareSession) -> Result<SessionFetched, ErrorCode> {
+        let mut ended = Vec::new();
+        let before = self.sessions.get(&key).map(|before| before.partitions.len());
+        if before.is_none() {
+            self.make_room(&key, &session, self.sessions_max, |_| 1, &mut ended)?;
+        }
+        if session.partitions.len() > before.unwrap_or(0) {
+            self.make_room(&key, &session, self.partitions_max, |one| one.partitions.len(), &mut ended)?;
+        }
+        for key in &ended {
+            self.sessions.remove(key);
+        }
+        let partitions = session.partitions.clone();
+        session.partitions.shrink_to_fit();
         self.sessions.insert(key, session);
         Ok(SessionFetched { partitions, ended })
     }
 
-    /// The newest session of the client that has the most, of the user that has the most, or else of the sender's own user. `None`: the
-    /// sender would have as many then.
-    fn newest_of_the_greediest(&self, fetch: SessionFetch<'_>) -> Option<SessionKey> {
-        let other_user = greediest(self.sessions.values().map(|session| &*session.user), Some(fetch.user));
-        let user = other_user.unwrap_or(fetch.user);
-        let of_user = || self.sessions.iter().filter(|(_, session)| *session.user == *user);
-        let rival = other_user.is_none().then_some(fetch.owner);
-        let owner = greediest(of_user().map(|(_, session)| &*session.owner), rival)?;
-        let of_it = of_user().filter(|(_, session)| *session.owner == *owner);
-        of_it.max_by_key(|(_, session)| session.number).map(|(key, _)| key.clone())
+    /// Adds sessions to `ended` until the others and `new` weigh at most `most`. Each is the heaviest and newest session of the client that
+    /// has the most, of the user that has the most, or else of the sender's own user. It fails if the sender would have as much then.
+    fn make_room(
+        &self,
+        key: &SessionKey,
+        new: &ShareSession,
+        most: usize,
+        weight: fn(&ShareSession) -> usize,
+        ended: &mut Vec<SessionKey>,
+    ) -> Result<(), ErrorCode> {
+        let mut others: Vec<_> =
+            self.sessions.iter().filter(|(other, _)| *other != key && !ended.contains(other)).collect();
+        let wanted = weight(new);
+        while others.iter().map(|(_, session)| weight(session)).sum::<usize>() + wanted > most {
+            let users = others.iter().map(|(_, session)| (&*session.user, weight(session)));
+            let other_user = greediest(users, Some((&new.user, wanted)));
+            let user = other_user.unwrap_or(&new.user);
+            let of_user = || others.iter().enumerate().filter(|(_, (_, session))| *session.user == *user);
+            let owners = of_user().map(|(_, (_, session))| (&*session.owner, weight(session)));
+            let owner = greediest(owners, other_user.is_none().then_some((&*new.owner, wanted)));
+            let of_it = of_user().filter(|(_, (_, session))| Some(&*session.owner) == owner);
+            let found = of_it.max_by_key(|(_, (_, session))| (weight(session), session.number));
+            let (at, _) = found.ok_or(ErrorCode::ShareSessionLimitReached)?;
+            ended.push(others.swap_remove(at).0.clone());
+        }
+        Ok(())
     }
 
     /// A ShareAcknowledge: it cannot begin a session.
@@ -215,8 +267,12 @@ impl ShareSessions {
 
     /// Whether the group has a session here.
     pub fn has_group(&self, group_id: &Text) -> bool {
+        self.of_group(group_id).next().is_some()
+    }
+
+    fn of_group(&self, group_id: &Text) -> impl Iterator<Item = &SessionKey> {
         let from = SessionKey { group_id: group_id.clone(), member_id: Text::default() };
-        self.sessions.range(from..).next().is_some_and(|(key, _)| key.group_id == *group_id)
+        self.sessions.range(from..).map(|(key, _)| key).take_while(move |key| key.group_id == *group_id)
     }
 }
 
@@ -241,13 +297,16 @@ fn update(partitions: &mut Vec<Partition>, fetch: SessionFetch<'_>) -> Result<()
     Ok(())
 }
 
-/// The name that occurs most often. `None`: `rival` would have as many if it took one from that.
-fn greediest<'a>(names: impl Iterator<Item = &'a str>, rival: Option<&str>) -> Option<&'a str> {
+/// The name whose weights add up to the most. `None`: `rival` would have as much with the weight that it wants.
+fn greediest<'a>(
+    names: impl Iterator<Item = (&'a str, usize)>,
+    rival: Option<(&str, usize)>,
+) -> Option<&'a str> {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    for name in names {
-        *counts.entry(name).or_default() += 1;
+    for (name, weight) in names {
+        *counts.entry(name).or_default() += weight;
     }
-    let bar = rival.map_or(0, |rival| counts.get(rival).copied().unwrap_or(0) + 1);
+    let bar = rival.map_or(0, |(rival, wanted)| counts.get(rival).copied().unwrap_or(0) + wanted);
     counts.into_iter().filter(|(_, count)| *count > bar).max_by_key(|(_, count)| *count).map(|(name, _)| name)
 }
 
@@ -277,7 +336,7 @@ mod tests {
 
     #[test]
     fn a_session_keeps_partitions_and_counts_its_requests() {
-        let mut sessions = ShareSessions::new(1);
+        let mut sessions = ShareSessions::new(1, 200);
         let two = [partition(0), partition(1)];
         assert_eq!(sessions.fetch(&key("a"), fetch(1, &two)), Err(ErrorCode::ShareSessionNotFound));
         assert_eq!(sessions.fetch(&key("a"), fetch(-1, &[])), Err(ErrorCode::ShareSessionNotFound));
@@ -301,7 +360,7 @@ mod tests {
 
     #[test]
     fn all_fetches_of_a_session_share_one_member_id() {
-        let mut sessions = ShareSessions::new(1);
+        let mut sessions = ShareSessions::new(1, 200);
         let mut begin = || {
             sessions.fetch(&key("a"), fetch(0, &[])).unwrap();
             sessions.member_id(&key("a")).unwrap()
@@ -317,11 +376,11 @@ mod tests {
 
     #[test]
     fn no_client_has_all_sessions() {
-        let mut sessions = ShareSessions::new(4);
+        let mut sessions = ShareSessions::new(4, 200);
         let mut begin = |member: &str, owner| {
             sessions
                 .fetch(&key(member), SessionFetch { owner, user: owner, ..fetch(0, &[]) })
-                .map(|begun| begun.ended)
+                .map(|mut begun| begun.ended.pop())
         };
         for member in ["1", "2", "3", "4"] {
             assert_eq!(begin(member, "greedy"), Ok(None));
@@ -336,11 +395,11 @@ mod tests {
 
     #[test]
     fn a_user_gets_no_more_sessions_from_more_addresses() {
-        let mut sessions = ShareSessions::new(4);
+        let mut sessions = ShareSessions::new(4, 200);
         let mut begin = |member: &str, user, owner| {
             sessions
                 .fetch(&key(member), SessionFetch { owner, user, ..fetch(0, &[]) })
-                .map(|begun| begun.ended)
+                .map(|mut begun| begun.ended.pop())
         };
         for (member, owner) in [("1", "a"), ("2", "a"), ("3", "b"), ("4", "c")] {
             assert_eq!(begin(member, "eve", owner), Ok(None));
@@ -352,10 +411,37 @@ mod tests {
 
     #[test]
     fn a_connection_takes_its_sessions_along() {
-        let mut sessions = ShareSessions::new(9);
+        let mut sessions = ShareSessions::new(9, 200);
         sessions.fetch(&key("a"), fetch(0, &[])).unwrap();
         sessions.fetch(&key("b"), SessionFetch { connection: 2, ..fetch(0, &[]) }).unwrap();
         assert_eq!(sessions.remove_connection(1), [key("a")]);
         assert_eq!(sessions.counts(), (1, 0));
+    }
+
+    #[test]
+    fn no_user_has_all_partitions_of_sessions() {
+        let mut sessions = ShareSessions { partitions_max: 100, ..ShareSessions::new(99, 200) };
+        let all: Vec<Partition> = (0..30).map(partition).collect();
+        let mut ask = |member: &str, user, epoch, count: usize| {
+            let asked = SessionFetch { owner: user, user, ..fetch(epoch, &all[..count]) };
+            sessions.fetch(&key(member), asked).map(|fetched| fetched.ended)
+        };
+        for member in ["1", "2", "3", "4", "5"] {
+            assert_eq!(ask(member, "eve", 0, 20), Ok(vec![]));
+        }
+        assert_eq!(ask("6", "eve", 0, 1), Err(ErrorCode::ShareSessionLimitReached));
+        assert_eq!(ask("1", "", 1, 21), Err(ErrorCode::ShareSessionLimitReached));
+        assert_eq!(ask("1", "", 1, 20), Ok(vec![]));
+        assert_eq!(ask("7", "bob", 0, 30), Ok(vec![key("5"), key("4")]));
+        assert_eq!(sessions.counts(), (4, 90));
+    }
+
+    #[test]
+    fn a_group_has_twice_as_many_sessions_as_it_can_have_members() {
+        let mut sessions = ShareSessions::new(9, 1);
+        let mut begin = |key: SessionKey| sessions.fetch(&key, fetch(0, &[])).map(drop);
+        assert_eq!(["a", "b", "a"].map(key).map(&mut begin), [Ok(()); 3]);
+        assert_eq!(begin(key("c")), Err(ErrorCode::ShareSessionLimitReached));
+        assert_eq!(begin(SessionKey { group_id: "f".into(), ..key("c") }), Ok(()));
     }
 }

@@ -73,6 +73,8 @@ pub struct ShareOptions {
     pub prune_interval_ms: u64,
     /// `group.share.max.share.sessions`.
     pub sessions_max: usize,
+    /// `group.share.max.size`.
+    pub group_size_max: usize,
     /// What holds for groups that have set nothing of their own.
     pub limits: ShareLimits,
 }
@@ -84,6 +86,7 @@ impl Default for ShareOptions {
             write_timeout_ms: 5_000,
             prune_interval_ms: 300_000,
             sessions_max: 2_000,
+            group_size_max: 200,
             limits: ShareLimits::default(),
         }
     }
@@ -143,7 +146,8 @@ impl ShareService {
     pub fn new(options: ShareOptions, foundation: ShareFoundation) -> Arc<Self> {
         let counters = Arc::default();
         let settings = Settings::new(&foundation.replicas, options.limits);
-        let open_sessions = Arc::new(Mutex::new(ShareSessions::new(options.sessions_max)));
+        let open_sessions =
+            Arc::new(Mutex::new(ShareSessions::new(options.sessions_max, options.group_size_max)));
         let coordinators = Arc::new(ShareCoordinators::new(options, &foundation));
         let persister = Arc::new(Persister::new(&foundation, &coordinators));
         let partitions = LivePartitions::start(&foundation, &settings, &persister, &open_sessions, &counters);

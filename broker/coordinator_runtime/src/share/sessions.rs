@@ -77,7 +77,7 @@ impl Sessions {
     /// Starts or continues a session, and returns the partitions to check.
     pub fn fetch(&self, key: &SessionKey, fetch: SessionFetch<'_>) -> Result<Vec<Partition>, ErrorCode> {
         let SessionFetched { partitions, ended } = self.open.lock().fetch(key, fetch)?;
-        if let Some(ended) = ended {
+        for ended in ended {
             self.counters.sessions_replaced.add(1);
             self.ended(&ended);
         }
