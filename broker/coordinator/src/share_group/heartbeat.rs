@@ -1,5 +1,6 @@
 //! Handles ShareGroupHeartbeat (KIP-932): checks the request and decides what changes.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_wire::error_code::ErrorCode;
@@ -8,8 +9,8 @@ use uuid::Uuid;
 
 use super::assignor;
 use super::command::{ShareGroupConfig, ShareHeartbeat, ShareHeartbeatReply, ShareOverrides};
-use super::offsets;
-use super::state::{ShareCurrent, ShareGroup, ShareMember, ShareMetadata, ShareRecord};
+use super::offsets::{self, Subscribed};
+use super::state::{ShareCurrent, ShareGroup, ShareMember, ShareMetadata, ShareRecord, StatePartitions};
 use crate::consumer_group::{
     JOIN_EPOCH, LEAVE_EPOCH, NEVER_ASSIGNED_MS, Partitions, Refusal, TopicsView, UNKNOWN_HASH, metadata_hash,
 };
@@ -19,6 +20,9 @@ use crate::memory::{self, Reserved};
 /// The topics of each member, added up. A heartbeat that changes the group looks at each of these pairs, and the other groups of the
 /// coordinator wait.
 pub(super) const SUBSCRIBED_PAIRS_MAX: usize = 250_000;
+
+/// The names that each member subscribes to.
+type Subscriptions<'a> = BTreeMap<&'a Text, &'a BTreeSet<Text>>;
 
 /// What a decision goes by beside the group.
 pub(crate) struct ShareContext<'a> {
@@ -130,44 +134,60 @@ pub(crate) fn decide(
     memory::check(&member_id, told_before, metadata.memory_bytes(), context.memory_left)?;
     check_pairs(group, metadata.topics.len().saturating_sub(before.metadata.topics.len()))?;
     let mut records = Vec::new();
-    let mut after = group.clone();
-    let record = |record: ShareRecord, after: &mut ShareGroup, records: &mut Vec<ShareRecord>| {
-        after.apply(record.clone());
-        records.push(record);
-    };
     let subscribes_anew = found.is_none() || metadata.topics != before.metadata.topics;
+    // The group can be large, so this works out what it will be without a copy of it.
+    let others = group.members().iter().filter(|(id, _)| **id != member_id);
+    let mut subscriptions: Subscriptions<'_> =
+        others.map(|(id, other)| (id, &other.metadata.topics)).collect();
+    subscriptions.insert(&member_id, &metadata.topics);
+    let subscribed = subscribed(&subscriptions, context.topics);
+    let names: BTreeSet<&Text> = subscribed.values().map(|topic| &topic.name).collect();
+    let hash = metadata_hash(names.into_iter(), context.topics);
     if found.is_none() || metadata != before.metadata {
-        record(ShareRecord::Member(member_id.clone(), Some(metadata)), &mut after, &mut records);
+        records.push(ShareRecord::Member(member_id.clone(), Some(metadata.clone())));
     }
-    let hash = metadata_hash(names(&after).into_iter(), context.topics);
-    if let Some(partitions) = offsets::without_deleted_topics(&after, context.topics) {
-        record(ShareRecord::Partitions(Some(partitions)), &mut after, &mut records);
+    let mut known = Cow::Borrowed(&group.partitions);
+    if let Some(partitions) = offsets::without_deleted_topics(&known, context.topics) {
+        records.push(ShareRecord::Partitions(Some(partitions.clone())));
+        known = Cow::Owned(partitions);
     }
-    let memory_left = |after: &ShareGroup| {
-        context.memory_left.saturating_sub(after.memory_bytes().saturating_sub(group.memory_bytes()))
+    let member_bytes = |told: usize| memory::MEMBER_BYTES + memory::of_member(&member_id, told);
+    let bytes_before = told_before.map_or(0, member_bytes) + group.partitions.memory_bytes();
+    let memory_left = |known: &StatePartitions| {
+        let bytes = member_bytes(metadata.memory_bytes()) + known.memory_bytes();
+        context.memory_left.saturating_sub(bytes.saturating_sub(bytes_before))
     };
-    let mut waits_for_memory = offsets::to_initialize_bytes(&after, context.topics) > memory_left(&after);
+    let mut waits_for_memory = offsets::to_initialize_bytes(&known, &subscribed) > memory_left(&known);
     let initialize =
-        if waits_for_memory { Partitions::new() } else { offsets::to_initialize(&after, context.topics) };
+        if waits_for_memory { Partitions::new() } else { offsets::to_initialize(&known, &subscribed) };
     if !initialize.is_empty() {
-        let partitions = offsets::initializing(&after, context.topics, &initialize);
-        record(ShareRecord::Partitions(Some(partitions)), &mut after, &mut records);
+        let partitions = offsets::initializing(&known, context.topics, &initialize);
+        records.push(ShareRecord::Partitions(Some(partitions.clone())));
+        known = Cow::Owned(partitions);
     }
     // What was initialised since the target was made is to be shared out.
-    let readable = offsets::readable(&after, context.topics);
-    let pending = readable != targeted(&after);
-    if subscribes_anew || hash != after.metadata_hash || (pending && after.epoch == after.target_epoch) {
-        let fills_in =
-            after.metadata_hash == UNKNOWN_HASH && !subscribes_anew && after.epoch > after.target_epoch;
-        let epoch = if fills_in { after.epoch } else { after.epoch + 1 };
-        record(ShareRecord::Group(Some((epoch, hash))), &mut after, &mut records);
+    let readable = offsets::readable(&known, &subscribed);
+    let (mut group_epoch, mut target_epoch) = (group.epoch, group.target_epoch);
+    if subscribes_anew
+        || hash != group.metadata_hash
+        || (group_epoch == target_epoch && readable != targeted(group))
+    {
+        let fills_in = group.metadata_hash == UNKNOWN_HASH && !subscribes_anew && group_epoch > target_epoch;
+        group_epoch += i32::from(!fills_in);
+        records.push(ShareRecord::Group(Some((group_epoch, hash))));
     }
-    if after.epoch > after.target_epoch && interval_is_over(&after, context) {
+    let mut target = group.targets().get(&member_id).cloned().unwrap_or_default();
+    if group_epoch > target_epoch && interval_is_over(group, context) {
         let wanted = readable.values().map(BTreeSet::len).sum();
-        if context.reserved.has_room(wanted, after.owned_count(), memory_left(&after)) {
-            for target in new_target(&after, context, &readable) {
-                record(target, &mut after, &mut records);
+        if context.reserved.has_room(wanted, group.owned_count(), memory_left(&known)) {
+            for (id, partitions) in changed_targets(group, &subscriptions, context, &readable) {
+                if id == member_id {
+                    target.clone_from(&partitions);
+                }
+                records.push(ShareRecord::Target(id, Some(partitions)));
             }
+            target_epoch = group_epoch;
+            records.push(ShareRecord::TargetEpoch(Some((target_epoch, context.wall_ms))));
         } else {
             waits_for_memory = true;
         }
@@ -175,20 +195,19 @@ pub(crate) fn decide(
     if waits_for_memory && found.is_none() {
         return Err(memory::used_up());
     }
-    let target = after.targets().get(&member_id).cloned().unwrap_or_default();
     let current = &before.current;
-    let epoch = after.target_epoch.max(1);
+    let epoch = target_epoch.max(1);
     let moves = found.is_none() || current.epoch != epoch || current.assigned != target;
     if moves {
         let current = ShareCurrent { epoch, previous_epoch: current.epoch, assigned: target.clone() };
-        record(ShareRecord::Current(member_id.clone(), Some(current)), &mut after, &mut records);
+        records.push(ShareRecord::Current(member_id.clone(), Some(current)));
     }
     // Who tells everything, or an epoch from before, may not have got the last answer.
     let is_unsure = command.topics.is_some() || command.member_epoch != current.epoch;
     let tells = is_unsure || current.assigned != target;
     let reply = ShareHeartbeatReply {
         assignment: tells.then_some(target),
-        initialize: offsets::initialization(group, after.epoch, initialize, retries),
+        initialize: offsets::initialization(group, group_epoch, initialize, retries),
         ..reply_of(&member_id, epoch, context.heartbeat_interval_ms())
     };
     Ok(Decision { records, reply, member_id: Some(member_id), waits_for_memory })
@@ -238,8 +257,7 @@ fn check_member(
 
 /// See [`SUBSCRIBED_PAIRS_MAX`]. `more`: how many topics a member adds.
 fn check_pairs(group: &ShareGroup, more: usize) -> Result<(), Refusal> {
-    let pairs: usize = group.members().values().map(|member| member.metadata.topics.len()).sum();
-    if more == 0 || pairs + more <= SUBSCRIBED_PAIRS_MAX {
+    if more == 0 || pairs(group) + more <= SUBSCRIBED_PAIRS_MAX {
         return Ok(());
     }
     let message = "The members of the share group subscribe to too many topics.";
@@ -274,9 +292,9 @@ fn told(before: &ShareMetadata, command: &ShareHeartbeat) -> ShareMetadata {
     }
 }
 
-/// Names that members subscribe to.
-pub(super) fn names(group: &ShareGroup) -> BTreeSet<&Text> {
-    group.members().values().flat_map(|member| &member.metadata.topics).collect()
+/// See [`SUBSCRIBED_PAIRS_MAX`].
+fn pairs(group: &ShareGroup) -> usize {
+    group.members().values().map(|member| member.metadata.topics.len()).sum()
 }
 
 /// What the target gives to anybody.
@@ -290,28 +308,29 @@ fn targeted(group: &ShareGroup) -> Partitions {
 
 fn interval_is_over(group: &ShareGroup, context: &ShareContext<'_>) -> bool {
     let since_ms = context.wall_ms.saturating_sub(group.target_timestamp_ms);
+    let pause_ms = || Reserved(group.targeted().0 + pairs(group)).pause_ms();
     // A clock that went back must not stop assignments.
     group.target_epoch == 0
         || since_ms < 0
-        || (since_ms >= context.assignment_interval_ms() && since_ms >= group.targeted().pause_ms())
+        || (since_ms >= context.assignment_interval_ms() && since_ms >= pause_ms())
 }
 
-/// The records of a target for the group's epoch.
-fn new_target(group: &ShareGroup, context: &ShareContext<'_>, readable: &Partitions) -> Vec<ShareRecord> {
-    let may_have = |member: &ShareMember| -> BTreeMap<Uuid, &BTreeSet<i32>> {
-        let ids = member.metadata.topics.iter().filter_map(|name| context.topics.by_name(name));
+/// The parts of a new target that differ from the group's.
+fn changed_targets(
+    group: &ShareGroup,
+    subscriptions: &Subscriptions<'_>,
+    context: &ShareContext<'_>,
+    readable: &Partitions,
+) -> BTreeMap<Text, Partitions> {
+    let may_have = |names: &BTreeSet<Text>| -> BTreeMap<Uuid, &BTreeSet<i32>> {
+        let ids = names.iter().filter_map(|name| context.topics.by_name(name));
         ids.filter_map(|topic| Some((topic.id, readable.get(&topic.id)?))).collect()
     };
     let members: BTreeMap<Text, _> =
-        group.members().iter().map(|(member_id, member)| (member_id.clone(), may_have(member))).collect();
-    let assigned = assignor::assign(&members, group.targets());
-    let mut records: Vec<ShareRecord> = assigned
-        .into_iter()
-        .filter(|(member_id, partitions)| group.targets().get(member_id) != Some(partitions))
-        .map(|(member_id, partitions)| ShareRecord::Target(member_id, Some(partitions)))
-        .collect();
-    records.push(ShareRecord::TargetEpoch(Some((group.epoch, context.wall_ms))));
-    records
+        subscriptions.iter().map(|(member_id, names)| ((*member_id).clone(), may_have(names))).collect();
+    let mut assigned = assignor::assign(&members, group.targets());
+    assigned.retain(|member_id, partitions| group.targets().get(member_id) != Some(partitions));
+    assigned
 }
 
 /// The records that remove a member. The others share the partitions again with their next heartbeats. It takes no longer in a large
@@ -340,7 +359,11 @@ pub(crate) fn remove(group: &ShareGroup, context: &ShareContext<'_>, member_id: 
     records
 }
 
-/// The ids of topics that members subscribe to.
-pub(super) fn subscribed(group: &ShareGroup, topics: &TopicsView) -> BTreeSet<Uuid> {
-    names(group).into_iter().filter_map(|name| topics.by_name(name)).map(|topic| topic.id).collect()
+/// The topics that exist and that members subscribe to.
+fn subscribed<'a>(subscriptions: &Subscriptions<'_>, topics: &'a TopicsView) -> Subscribed<'a> {
+    let mut subscribed = Subscribed::new();
+    for topic in subscriptions.values().copied().flatten().filter_map(|name| topics.by_name(name)) {
+        subscribed.insert(topic.id, &**topic);
+    }
+    subscribed
 }

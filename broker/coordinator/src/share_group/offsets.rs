@@ -1,22 +1,23 @@
 //! The share-partitions that the share coordinator keeps for a group, and how that list changes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 use uuid::Uuid;
 
 use super::command::{Initialization, ShareStateChange};
-use super::heartbeat::{names, subscribed};
 use super::state::{ShareGroup, ShareRecord, StatePartitions};
-use crate::consumer_group::{Partitions, TopicsView};
+use crate::consumer_group::{Partitions, TopicView, TopicsView};
 use crate::memory;
 
+/// The topics that a group's members subscribe to.
+pub(super) type Subscribed<'a> = BTreeMap<Uuid, &'a TopicView>;
+
 /// The memory that the partitions of [`to_initialize`] need. This does not list them, so it is cheap.
-pub(super) fn to_initialize_bytes(group: &ShareGroup, topics: &TopicsView) -> usize {
-    let known = &group.partitions;
-    let subscribed = names(group).into_iter().filter_map(|name| topics.by_name(name));
+pub(super) fn to_initialize_bytes(known: &StatePartitions, subscribed: &Subscribed<'_>) -> usize {
     subscribed
+        .values()
         .map(|topic| {
             let of = [known.initializing.get(&topic.id), known.initialized.get(&topic.id)];
             let known_count = of.into_iter().flatten().map(|(_, numbers)| numbers.len()).sum();
@@ -29,10 +30,9 @@ pub(super) fn to_initialize_bytes(group: &ShareGroup, topics: &TopicsView) -> us
 }
 
 /// Partitions that members subscribe to and that nobody has told the share coordinator of.
-pub(super) fn to_initialize(group: &ShareGroup, topics: &TopicsView) -> Partitions {
-    let known = &group.partitions;
+pub(super) fn to_initialize(known: &StatePartitions, subscribed: &Subscribed<'_>) -> Partitions {
     let mut missing = Partitions::new();
-    for topic in names(group).into_iter().filter_map(|name| topics.by_name(name)) {
+    for topic in subscribed.values() {
         let is_known = |number: &i32| {
             let of = [known.initializing.get(&topic.id), known.initialized.get(&topic.id)];
             of.into_iter().flatten().any(|(_, numbers)| numbers.contains(number))
@@ -71,11 +71,11 @@ pub(super) fn initialization(
 
 /// With these being initialised.
 pub(super) fn initializing(
-    group: &ShareGroup,
+    known: &StatePartitions,
     topics: &TopicsView,
     partitions: &Partitions,
 ) -> StatePartitions {
-    let mut known = group.partitions.clone();
+    let mut known = known.clone();
     for (id, numbers) in partitions {
         let Some(topic) = topics.by_id(*id) else { continue };
         known.deleting.remove(id);
@@ -86,8 +86,10 @@ pub(super) fn initializing(
 }
 
 /// Without topics that are not there any more; None: all are.
-pub(super) fn without_deleted_topics(group: &ShareGroup, topics: &TopicsView) -> Option<StatePartitions> {
-    let known = &group.partitions;
+pub(super) fn without_deleted_topics(
+    known: &StatePartitions,
+    topics: &TopicsView,
+) -> Option<StatePartitions> {
     let is_there = |id: &Uuid| topics.by_id(*id).is_some();
     let all = known.initializing.keys().chain(known.initialized.keys()).chain(known.deleting.keys());
     if all.into_iter().all(is_there) {
@@ -101,11 +103,11 @@ pub(super) fn without_deleted_topics(group: &ShareGroup, topics: &TopicsView) ->
 }
 
 /// What members may be given: initialised partitions of topics that they subscribe to.
-pub(super) fn readable(group: &ShareGroup, topics: &TopicsView) -> Partitions {
-    let subscribed = subscribed(group, topics);
-    let initialized = group.partitions.initialized.iter();
-    initialized
-        .filter(|(id, (_, numbers))| subscribed.contains(*id) && !numbers.is_empty())
+pub(super) fn readable(known: &StatePartitions, subscribed: &Subscribed<'_>) -> Partitions {
+    known
+        .initialized
+        .iter()
+        .filter(|(id, (_, numbers))| subscribed.contains_key(*id) && !numbers.is_empty())
         .map(|(id, (_, numbers))| (*id, numbers.clone()))
         .collect()
 }

@@ -77,7 +77,7 @@ impl StatePartitions {
     }
 
     /// See [`crate::memory`].
-    fn memory_bytes(&self) -> usize {
+    pub(super) fn memory_bytes(&self) -> usize {
         let kept = || self.initializing.values().chain(self.initialized.values());
         memory::of_all(kept().map(|(name, _)| name).chain(self.deleting.values()))
             + memory::of_numbers(kept().map(|(_, numbers)| numbers.len()))

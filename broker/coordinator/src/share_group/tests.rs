@@ -531,3 +531,13 @@ fn members_times_topics_are_limited() {
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     assert_eq!(world.beat("a", 0, Some(&names)).error, ErrorCode::GroupMaxSizeReached);
 }
+
+#[test]
+fn a_group_with_many_subscriptions_pauses_between_assignments() {
+    let mut world = World::new();
+    let names: Vec<String> = (0..15_000).map(|number| number.to_string()).collect();
+    let epoch = world.beat("a", 0, Some(&names.iter().map(String::as_str).collect::<Vec<_>>())).member_epoch;
+    assert_eq!(world.beat("b", 0, Some(&["other"])).member_epoch, epoch);
+    world.tick(100);
+    assert_eq!(world.beat("b", epoch, None).member_epoch, epoch + 1);
+}
