@@ -40,7 +40,8 @@ impl Loader {
         asker: &Asker,
     ) -> Result<(SharePartition, i32), Refused> {
         let leader_epoch = live.leader_epoch;
-        let state = self.persist_in_turn(live, asker, &Command::Read { leader_epoch }).await?;
+        let state =
+            self.persist_in_turn(live, asker, &Command::Read { leader_epoch }).await.map_err(not_read)?;
         let settings = self.settings.of(&live.key.group_id);
         let mut start_offset = state.start_offset;
         if start_offset == NO_START_OFFSET {
@@ -105,6 +106,14 @@ impl Loader {
             OffsetReset::By(duration_ms) => Clock::wall_ms().saturating_sub(duration_ms).max(0),
         };
         self.searches.first_since(live, asker, since_ms).await?.map_or_else(latest, Ok)
+    }
+}
+
+/// The share coordinator calls a read invalid if the group has not initialized the partition yet. The member can try again.
+fn not_read(refused: Refused) -> Refused {
+    match refused.error {
+        ErrorCode::InvalidRequest => Refused { error: ErrorCode::UnknownTopicOrPartition, ..refused },
+        _ => refused,
     }
 }
 
@@ -181,5 +190,13 @@ mod tests {
         for (_, search) in of_eve {
             assert_eq!(search.await.unwrap(), Err(ErrorCode::FencedStateEpoch));
         }
+    }
+
+    #[test]
+    fn a_member_can_try_again_if_its_partition_is_not_initialized_yet() {
+        let key = ShareKey { group_id: "g".into(), topic_id: uuid::Uuid::from_u128(7), partition: 0 };
+        let states = ottla_coordinator::share_state::ShareStates::default();
+        let refusal = states.decide(0, &key, true, &Command::Read { leader_epoch: 0 }).unwrap_err();
+        assert_eq!(not_read(refusal.error.into()).error, ErrorCode::UnknownTopicOrPartition);
     }
 }
