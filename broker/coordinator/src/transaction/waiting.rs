@@ -52,8 +52,12 @@ impl TransactionCoordinator {
         let id = command.transactional_id.detached();
         // What waits outlives its request's frame.
         let mut command = AddPartitions { transactional_id: id.clone(), ..command.clone() };
+        let mut name = Text::new();
         for partition in &mut command.partitions {
-            partition.topic = partition.topic.detached();
+            if partition.topic != name {
+                name = partition.topic.detached();
+            }
+            partition.topic = name.clone();
         }
         let waiters = &mut self.live.entry(id.clone()).or_default().waiters;
         if waiters.len() >= WAITING_ADDITIONS_MAX {

@@ -36,6 +36,7 @@ use std::sync::Arc;
 
 use ottla_api::authorization::{Access, Operation};
 use ottla_api::context::BrokerContext;
+use ottla_link::control_runtime::aside;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::produce_request::TopicData;
 use ottla_wire::messages::{ProduceRequest, ProduceResponse};
@@ -49,6 +50,8 @@ use transactional::{Questions, Verified, has_transactional};
 const BY_ID_FROM: i16 = 13;
 /// While a request waits, each of its topics and partitions counts as so many bytes of other requests, which take ten times their size.
 const ENTRY_HELD_BYTES: usize = 16;
+/// A request with more topics and partitions is dispatched beside the workers. It goes on there after it has waited for the coordinator.
+const ENTRIES_ON_WORKER_MAX: usize = 5_000;
 
 /// What the quota says about a request.
 #[derive(Clone, Copy)]
@@ -87,14 +90,15 @@ pub(super) fn handle(
     };
     // Before the coordinator is asked, which would add the partitions to the transaction.
     let acks = if (-1..=1).contains(&request.acks) { Ok(()) } else { Err(ErrorCode::InvalidRequiredAcks) };
-    if let Err(code) = permitted.and(acks) {
-        if request.acks == 0 {
-            return acks::close_after_failure();
-        }
-        let response = ProduceResponse { throttle_time_ms, ..refuse_all(&request, code) };
-        return call.ready(&response).muted(throttle_time_ms);
-    }
-    let questions = Questions::of(context, &access, call.version, &request);
+    let questions =
+        match permitted.and(acks).and_then(|()| Questions::of(context, &access, call.version, &request)) {
+            Ok(questions) => questions,
+            Err(_) if request.acks == 0 => return acks::close_after_failure(),
+            Err(code) => {
+                let response = ProduceResponse { throttle_time_ms, ..refuse_all(&request, code) };
+                return call.ready(&response).muted(throttle_time_ms);
+            }
+        };
     let entries = |topic: &TopicData| topic.name.len() + (1 + topic.partition_data.len()) * ENTRY_HELD_BYTES;
     client.held_bytes = call.client_name().len() + request.topic_data.iter().map(entries).sum::<usize>();
     if questions.is_empty() {
@@ -106,7 +110,10 @@ pub(super) fn handle(
     let context = Arc::clone(context);
     Answer::Exclusive(Box::pin(async move {
         let verified = questions.ask(&context, &call).await;
-        append(&context, call, access, request, verified, allowance).0.response().await
+        let count: usize = request.topic_data.iter().map(|topic| 1 + topic.partition_data.len()).sum();
+        let work = || append(&context, call, access, request, verified, allowance).0;
+        let answer = if count > ENTRIES_ON_WORKER_MAX { aside(work) } else { work() };
+        answer.response().await
     }))
 }
 

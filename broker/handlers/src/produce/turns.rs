@@ -56,7 +56,7 @@ pub(super) async fn append_deferred(
 ///
 /// With `acks=0`, that loses the records, so a client is not refused because of its user's other machines. Large requests still stop
 /// arriving when the node's memory is full.
-fn wait_with(turns: &Turns, asker: &Asker, bytes: usize, acks: i16) -> Option<Taken> {
+pub(super) fn wait_with(turns: &Turns, asker: &Asker, bytes: usize, acks: i16) -> Option<Taken> {
     if acks == 0 {
         turns.count_for_client(asker, bytes).map(Taken::from)
     } else {
