@@ -14,7 +14,7 @@ use super::state::{
     NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_TIME_MS, PRODUCER_EPOCH_FOR_CLIENTS_MAX, TransactionMetadata,
     TransactionState, TransactionVersion, partitions_bytes,
 };
-use super::{PARTITIONS_PER_TRANSACTION_MAX, TransactionConfig};
+use super::{PARTITIONS_PER_TRANSACTION_MAX, SMALL_PARTITIONS_MAX, TransactionConfig};
 use crate::TopicPartition;
 
 /// What follows from a request that is not refused.
@@ -47,6 +47,8 @@ pub(crate) struct View<'a> {
     pub(crate) is_changing: bool,
     /// Memory for more ids and partitions.
     pub(crate) bytes_left: usize,
+    /// A small transaction can go on without that memory.
+    pub(crate) admits_small: bool,
 }
 
 /// Why an open transaction is aborted against its producer's will.
@@ -244,8 +246,11 @@ impl View<'_> {
         if partitions.len() > PARTITIONS_PER_TRANSACTION_MAX {
             return Err(ErrorCode::PolicyViolation);
         }
+        let is_admitted = self.admits_small && partitions.len() <= SMALL_PARTITIONS_MAX;
         // Others will end their transactions: the producer tries again.
-        if partitions_bytes(&partitions) > partitions_bytes(&current.partitions) + self.bytes_left {
+        if !is_admitted
+            && partitions_bytes(&partitions) > partitions_bytes(&current.partitions) + self.bytes_left
+        {
             return Err(ErrorCode::CoordinatorNotAvailable);
         }
         Ok(Decision::Write(Transition {

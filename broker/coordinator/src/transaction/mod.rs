@@ -68,6 +68,12 @@ pub const TRANSACTIONAL_ID_BYTES_MAX: usize = 8_192;
 /// Largest number of partitions in one transaction, because each of its records lists all of them. One more is refused with
 /// POLICY_VIOLATION.
 pub const PARTITIONS_PER_TRANSACTION_MAX: usize = 20_000;
+/// A transaction with at most so many partitions is small. It can go on when its client has used up the memory.
+const SMALL_PARTITIONS_MAX: usize = 16;
+/// Enough memory for the partitions of any small transaction.
+const SMALL_BYTES_MAX: usize = 8 << 10;
+/// Small transactions need memory too once a coordinator partition has so many in progress. Otherwise each id could have one.
+const SMALL_WITHOUT_MEMORY_MAX: usize = 256;
 /// Pause before markers that were not written, or the record that ends a transaction, are tried again.
 pub const MARKER_RETRY_PAUSE_MS: u64 = 100;
 
@@ -281,6 +287,8 @@ impl TransactionCoordinator {
             last_producer_epoch: live.map_or(NO_PRODUCER_EPOCH, |live| live.last_producer_epoch),
             is_changing: live.is_some_and(|live| live.is_changing),
             bytes_left: self.ids_bytes_left,
+            admits_small: self.durable.open_count() + self.tokens.len() + self.appends.len()
+                < SMALL_WITHOUT_MEMORY_MAX,
         }
     }
 

@@ -172,11 +172,9 @@ pub struct DurableState {
     deadlines: BTreeSet<(i64, Text)>,
 }
 
-/// Memory for a transactional id without its text: its state, its places in maps, and a transaction with a few partitions.
+/// Memory for a transactional id without its text: its state and its places in maps.
 const ID_BYTES: usize = 512;
-/// Partitions of a transaction that do not count: most transactions must go on when others have used up the memory.
-const PARTITIONS_INCLUDED: usize = 16;
-/// Memory for another partition without the name of its topic. Most of it is for the open transaction in the partition's replicas.
+/// Memory for a partition without the name of its topic. Most of it is for the open transaction in the partition's replicas.
 const PARTITION_BYTES: usize = 256;
 
 /// Estimated memory for a transactional id.
@@ -186,7 +184,7 @@ pub(super) fn id_bytes(transactional_id: &str) -> usize {
 
 /// Estimated memory for the partitions of a transaction.
 pub(super) fn partitions_bytes(partitions: &BTreeSet<TopicPartition>) -> usize {
-    partitions.iter().skip(PARTITIONS_INCLUDED).map(|one| PARTITION_BYTES + one.topic.len()).sum()
+    partitions.iter().map(|one| PARTITION_BYTES + one.topic.len()).sum()
 }
 
 /// Estimated memory for a transactional id with its transaction.
@@ -219,6 +217,11 @@ impl DurableState {
     /// Open transactions, but those that have no timeout.
     pub fn open(&self) -> impl Iterator<Item = &TransactionMetadata> {
         self.deadlines.iter().filter_map(|(_, id)| self.transactions.get(id))
+    }
+
+    /// How many of them there are.
+    pub(super) fn open_count(&self) -> usize {
+        self.deadlines.len()
     }
 
     /// Open transactions whose time is up, the oldest first.

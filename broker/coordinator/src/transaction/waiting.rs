@@ -12,7 +12,7 @@ use ottla_wire::text::Text;
 
 use super::command::{AddPartitions, Effects, Reply};
 use super::decide::{Decision, Transition};
-use super::{Then, TransactionCoordinator};
+use super::{SMALL_BYTES_MAX, Then, TransactionCoordinator};
 use crate::{Now, RequestToken};
 
 /// Additions that wait for one id. One more is told CONCURRENT_TRANSACTIONS.
@@ -24,6 +24,8 @@ pub(super) struct Waiter {
     tokens: Vec<RequestToken>,
     command: AddPartitions,
     until_ms: u64,
+    /// Its client had memory for a small transaction. When its turn comes, the coordinator knows only what the latest client has.
+    had_room: bool,
 }
 
 impl Waiter {
@@ -64,7 +66,8 @@ impl TransactionCoordinator {
             return false;
         }
         let until_ms = now.monotonic_ms.saturating_add(command.wait_ms_max);
-        waiters.push(Waiter { tokens: vec![token], command, until_ms });
+        let had_room = self.ids_bytes_left >= SMALL_BYTES_MAX;
+        waiters.push(Waiter { tokens: vec![token], command, until_ms, had_room });
         self.waiting_until.insert((until_ms, id));
         true
     }
@@ -93,9 +96,11 @@ impl TransactionCoordinator {
                 live.waiters.push(waiter);
                 continue;
             }
-            let Waiter { tokens, command, .. } = waiter;
+            let Waiter { tokens, command, had_room, .. } = waiter;
             let refuse = |error| Reply::AddPartitions(error);
-            match self.view(now, id).add_partitions(&command) {
+            let mut view = self.view(now, id);
+            view.admits_small |= had_room;
+            match view.add_partitions(&command) {
                 Err(error) => effects.replies.extend(tokens.into_iter().map(|token| (token, refuse(error)))),
                 Ok(Decision::Answer(reply)) => {
                     effects.replies.extend(tokens.into_iter().map(|token| (token, reply)));

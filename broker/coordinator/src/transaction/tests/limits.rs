@@ -101,7 +101,6 @@ fn large_transactions_need_memory_and_small_ones_go_on() {
     assert_eq!(harness.add(producer, &partitions, V2), ErrorCode::CoordinatorNotAvailable);
     harness.machine.set_ids_bytes_left(0);
     assert_eq!(harness.add(producer, &partitions[..10], V2), ErrorCode::None);
-    assert_eq!(harness.machine.durable().ids_bytes(), of_id);
     harness.machine.set_ids_bytes_left(1_000_000);
     assert_eq!(harness.add(producer, &partitions, V2), ErrorCode::None);
     assert!(harness.machine.durable().ids_bytes() > of_id + 50_000);
@@ -109,4 +108,24 @@ fn large_transactions_need_memory_and_small_ones_go_on() {
     harness.end(producer, true, V2);
     harness.written();
     assert_eq!((harness.machine.durable().ids_bytes(), harness.memory.get(ID)), (of_id, Some(&of_id)));
+}
+
+#[test]
+fn only_a_few_small_transactions_go_on_without_memory_but_those_of_other_clients_do() {
+    let mut harness = Harness::new(V2);
+    let producer = harness.init();
+    let small: Vec<_> = (0..16).map(|index| partition(&format!("{index:0249}"), 0)).collect();
+    let (bytes_left, count) = (0, 2 * SMALL_WITHOUT_MEMORY_MAX);
+    assert_eq!(harness.open_others(count, &small, bytes_left), SMALL_WITHOUT_MEMORY_MAX);
+    assert!(harness.memory.values().sum::<usize>() > SMALL_WITHOUT_MEMORY_MAX * 8_000);
+    harness.machine.set_ids_bytes_left(1_000_000);
+    assert_eq!(harness.add(producer, &small, V2), ErrorCode::None);
+    let next = harness.end(producer, true, V2);
+    let Command::AddPartitions(command) = Harness::add_command(next, &small, V2) else {
+        panic!("not an add")
+    };
+    let waits = harness.submit(&Command::AddPartitions(AddPartitions { wait_ms_max: 500, ..command }));
+    harness.machine.set_ids_bytes_left(0);
+    harness.written();
+    assert_eq!(harness.replies.get(&waits), Some(&Reply::AddPartitions(ErrorCode::None)));
 }

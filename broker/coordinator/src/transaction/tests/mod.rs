@@ -209,6 +209,31 @@ impl Harness {
         }
     }
 
+    /// Tries to open a transaction with each of so many new ids, with so much memory left for its partitions. Returns how many are open.
+    pub(super) fn open_others(
+        &mut self,
+        count: usize,
+        partitions: &[TopicPartition],
+        bytes_left: usize,
+    ) -> usize {
+        for number in 0..count {
+            let Command::InitProducerId(init) = self.init_command(NO_PRODUCER_ID, NO_PRODUCER_EPOCH) else {
+                panic!("not an init")
+            };
+            let Command::AddPartitions(add) =
+                Self::add_command(granted(self.last_producer_id, 0), partitions, V2)
+            else {
+                panic!("not an add")
+            };
+            let id = Text::from(format!("id-{number}"));
+            self.machine.set_ids_bytes_left(TRANSACTIONAL_IDS_BYTES_MAX);
+            self.call(&Command::InitProducerId(InitProducerId { transactional_id: id.clone(), ..init }));
+            self.machine.set_ids_bytes_left(bytes_left);
+            self.call(&Command::AddPartitions(AddPartitions { transactional_id: id, ..add }));
+        }
+        self.machine.durable().open_count()
+    }
+
     pub(super) fn end_command(
         &mut self,
         producer: ProducerReply,
