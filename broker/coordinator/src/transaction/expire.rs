@@ -8,22 +8,41 @@ use super::command::Effects;
 use super::decide::Fencing;
 use super::records;
 use super::{Then, TransactionCoordinator};
-use crate::Now;
+use crate::{Now, Ticket};
 
 /// Ids forgotten in one batch: their records must fit one batch of the log.
 const TOMBSTONES_PER_APPEND_MAX: usize = 1_000;
+/// Transactions that one call aborts. A client can have all of its own time out together, and requests wait while a call runs.
+pub(super) const ABORTS_PER_CALL_MAX: usize = 256;
+/// A call also stops once they have so many partitions, because each record lists them.
+const ABORTED_PARTITIONS_PER_CALL_MAX: usize = 20_000;
 
 impl TransactionCoordinator {
     /// Aborts transactions that have been open for longer than their producer asked for, and raises the producer's epoch. The
     /// producer may be dead or may still write. If it is alive, it learns the new epoch when it tries to abort.
+    ///
+    /// If there are many, it aborts only the oldest. [`Self::tick`] goes on when those are committed.
     pub fn abort_timed_out(&mut self, now: Now, effects: &mut Effects) {
         if self.leading.is_none() {
             return;
         }
-        let ids: Vec<Text> = self.durable.timed_out(now.wall_ms).cloned().collect();
-        for id in ids {
+        let is_settled = |id: &&Text| !self.live.get(*id).is_some_and(|live| live.is_changing);
+        let ids: Vec<Text> = self
+            .durable
+            .timed_out(now.wall_ms)
+            .filter(is_settled)
+            .take(ABORTS_PER_CALL_MAX + 1)
+            .cloned()
+            .collect();
+        let mut partitions = 0;
+        for (aborted, id) in ids.into_iter().enumerate() {
+            if aborted == ABORTS_PER_CALL_MAX || partitions >= ABORTED_PARTITIONS_PER_CALL_MAX {
+                self.more_aborts_after = Some(Ticket(self.last_ticket));
+                return;
+            }
             let view = self.view(now, &id);
-            let Some(current) = view.current.filter(|_| !view.is_changing) else { continue };
+            let Some(current) = view.current else { continue };
+            partitions += current.partitions.len();
             let next = view.fence(current, Fencing::NoOther).next;
             // A record that cannot be made now cannot be made later either; there is nobody to tell.
             let _ = self.write(&id, &next, Then::TimedOut, effects);

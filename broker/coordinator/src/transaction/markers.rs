@@ -175,7 +175,7 @@ impl TransactionCoordinator {
     }
 
     /// Does what has become due: markers that failed are sent again, and so are records that end transactions; additions
-    /// have waited long enough.
+    /// have waited long enough; more transactions that have timed out are aborted.
     pub fn tick(&mut self, now: Now, effects: &mut Effects) {
         while let Some((_, id)) = self.timers.first().filter(|(at_ms, _)| *at_ms <= now.monotonic_ms).cloned()
         {
@@ -184,6 +184,9 @@ impl TransactionCoordinator {
             self.check(&id);
         }
         self.end_waits(now, effects);
+        if self.more_aborts_at_ms.take().is_some() {
+            self.abort_timed_out(now, effects);
+        }
     }
 
     fn try_again(&mut self, now: Now, id: &Text, effects: &mut Effects) {

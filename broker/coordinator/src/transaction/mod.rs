@@ -113,6 +113,10 @@ pub struct TransactionCoordinator {
     timers: BTreeSet<(u64, Text)>,
     /// Until when additions wait, on the monotonic clock.
     waiting_until: BTreeSet<(u64, Text)>,
+    /// More transactions have timed out. They are aborted once this append is committed.
+    more_aborts_after: Option<Ticket>,
+    /// When that was, on the monotonic clock.
+    more_aborts_at_ms: Option<u64>,
     last_ticket: u64,
     last_token: u64,
     /// Memory for more ids and partitions.
@@ -173,6 +177,8 @@ impl TransactionCoordinator {
             tokens: BTreeMap::new(),
             timers: BTreeSet::new(),
             waiting_until: BTreeSet::new(),
+            more_aborts_after: None,
+            more_aborts_at_ms: None,
             last_ticket: 0,
             last_token: 0,
             ids_bytes_left: TRANSACTIONAL_IDS_BYTES_MAX,
@@ -240,6 +246,8 @@ impl TransactionCoordinator {
         self.tokens.clear();
         self.timers.clear();
         self.waiting_until.clear();
+        self.more_aborts_after = None;
+        self.more_aborts_at_ms = None;
     }
 
     /// A request that may change something. Its answer, under its token, is among these effects or later ones.
@@ -345,6 +353,9 @@ impl TransactionCoordinator {
     /// The records of this append are committed and have been applied.
     pub fn committed(&mut self, now: Now, ticket: Ticket, effects: &mut Effects) {
         let Some(pending) = self.appends.remove(&ticket) else { return };
+        if self.more_aborts_after.take_if(|last| *last == ticket).is_some() {
+            self.more_aborts_at_ms = Some(now.monotonic_ms);
+        }
         for id in &pending.transactional_ids {
             let live = self.live.entry(id.clone()).or_default();
             live.is_changing = false;
@@ -431,7 +442,7 @@ impl TransactionCoordinator {
     /// When something may be due, on the monotonic clock. Possibly earlier than anything is.
     pub fn next_deadline_ms(&self) -> Option<u64> {
         let first = |timers: &BTreeSet<(u64, Text)>| timers.first().map(|(at_ms, _)| *at_ms);
-        first(&self.timers).into_iter().chain(first(&self.waiting_until)).min()
+        first(&self.timers).into_iter().chain(first(&self.waiting_until)).chain(self.more_aborts_at_ms).min()
     }
 }
 

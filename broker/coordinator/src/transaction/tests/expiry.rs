@@ -215,3 +215,23 @@ fn many_ids_are_forgotten_in_several_batches() {
     assert_eq!(harness.machine.durable(), &DurableState::default());
     assert!(harness.machine.live.is_empty());
 }
+
+#[test]
+fn transactions_that_time_out_together_are_aborted_in_parts() {
+    let most = expire::ABORTS_PER_CALL_MAX;
+    for (count, size, parts) in [(2 * most + 1, 1, [most, most, 1]), (5, 10_000, [2, 2, 1])] {
+        let mut harness = Harness::new(V2);
+        let partitions: Vec<_> = (0..size).map(|index| partition("t", index)).collect();
+        assert_eq!(harness.open_others(count, &partitions, TRANSACTIONAL_IDS_BYTES_MAX), count);
+        harness.pass(u64::try_from(TIMEOUT_MS).unwrap() + 1);
+        harness.holds = true;
+        harness.abort_timed_out();
+        for part in parts {
+            assert_eq!((harness.held.len(), harness.machine.next_deadline_ms()), (part, None));
+            (0..part).for_each(|_| harness.commit());
+            assert_eq!(harness.machine.next_deadline_ms().is_some(), part > 1);
+            harness.pass(0);
+        }
+        assert_eq!((harness.markers.len(), harness.machine.durable().open_count()), (count, 0));
+    }
+}
