@@ -165,6 +165,13 @@ impl Appends {
         self.groups.get(group).unwrap_or(&NOTHING)
     }
 
+    /// The partitions whose offsets are being committed or deleted, each with its group.
+    pub(super) fn partitions(&self) -> impl Iterator<Item = (&Text, &TopicPartition)> {
+        self.groups
+            .iter()
+            .flat_map(|(id, in_flight)| in_flight.partitions().map(move |partition| (id, partition)))
+    }
+
     pub(super) fn group_of(&self, ticket: Ticket) -> Option<&Text> {
         self.pending.get(&ticket).map(|pending| &pending.group)
     }

@@ -10,12 +10,12 @@
 //! It does not expire while the group rebalances, while members subscribe to the topic (or may subscribe to it), while a group of
 //! another type than consumer has members, or while a commit of the partition is being written or belongs to an open transaction.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 
-use super::appends::{OffsetRecords, Then};
+use super::appends::{Appends, OffsetRecords, Then};
 use super::classic::GroupState;
 use super::command::Reply;
 use super::kind::{GroupKind, LiveGroup};
@@ -56,12 +56,24 @@ pub(super) fn delete_group(
     Ok(())
 }
 
-/// Forgets a group's offsets of these topics.
-pub(super) fn forget_topics(durable: &DurableState, turn: &mut Turn<'_>, topics: &BTreeSet<&Text>) {
-    let deleted = |partition: &TopicPartition| topics.contains(&partition.topic);
-    let mut partitions = covered(durable.group(&turn.group_id), deleted);
-    partitions.extend(turn.in_flight().partitions().filter(|partition| deleted(partition)).cloned());
-    forget_offsets(turn, partitions);
+/// By group, the partitions of these topics that have an offset, in the log or on its way there.
+pub(super) fn of_topics(
+    durable: &DurableState,
+    appends: &Appends,
+    topics: &[Text],
+) -> BTreeMap<Text, BTreeSet<TopicPartition>> {
+    let topics: BTreeSet<&Text> = topics.iter().collect();
+    let mut found: BTreeMap<Text, BTreeSet<TopicPartition>> = BTreeMap::new();
+    for topic in &topics {
+        for id in durable.groups_with(topic) {
+            let partitions = durable.group(id).into_iter().flat_map(|group| group.partitions_of(topic));
+            found.entry(id.clone()).or_default().extend(partitions.cloned());
+        }
+    }
+    for (id, partition) in appends.partitions().filter(|(_, partition)| topics.contains(&partition.topic)) {
+        found.entry(id.clone()).or_default().insert(partition.clone());
+    }
+    found
 }
 
 /// Forgets a group's offsets of topics that no longer exist.

@@ -79,7 +79,7 @@ mod tests;
 mod timers;
 mod turn;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -304,8 +304,12 @@ impl GroupCoordinator {
 
     /// These topics are deleted: their offsets are forgotten in every group.
     pub fn topics_deleted(&mut self, now: Now, topics: &[Text], effects: &mut Effects) {
-        let topics: BTreeSet<&Text> = topics.iter().collect();
-        self.with_each_group(now, effects, |_, durable, turn| expire::forget_topics(durable, turn, &topics));
+        for (id, partitions) in expire::of_topics(&self.durable, &self.shared.appends, topics) {
+            if let Some(group) = self.groups.get(&id).filter(|group| !group.is_deleted) {
+                expire::forget_offsets(&mut self.shared.turn(now, &group.id, effects), partitions);
+                self.check(&id);
+            }
+        }
     }
 
     /// Forgets offsets of topics that were deleted while nobody was here to hear of it, or whose tombstones the log did not take, also where

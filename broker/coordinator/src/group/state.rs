@@ -102,6 +102,14 @@ pub struct DurableGroup {
 }
 
 impl DurableGroup {
+    /// Its partitions of a topic that have an offset, also in open transactions. One that has both comes twice.
+    pub(super) fn partitions_of(&self, topic: &Text) -> impl Iterator<Item = &TopicPartition> + use<'_> {
+        let at = |partition| TopicPartition { topic: topic.clone(), partition };
+        let all = at(i32::MIN)..=at(i32::MAX);
+        let committed = self.offsets.range(all.clone()).map(|(partition, _)| partition);
+        committed.chain(self.pending.range(all).map(|(partition, _)| partition))
+    }
+
     /// The log has nothing of it.
     fn is_bare(&self) -> bool {
         self.metadata.is_none()
@@ -119,6 +127,9 @@ pub struct DurableState {
     groups: BTreeMap<Text, DurableGroup>,
     /// Offsets of open transactions, by producer id.
     transactions: BTreeMap<i64, BTreeMap<(Text, TopicPartition), CommittedOffset>>,
+    /// Each topic with each group that has offsets of it, also in open transactions. A client can delete topics many times per second, so
+    /// that must not visit all groups.
+    by_topic: BTreeSet<(Text, Text)>,
 }
 
 impl DurableState {
@@ -135,6 +146,12 @@ impl DurableState {
     /// The same from an id on.
     pub fn groups_from(&self, first: Text) -> impl Iterator<Item = (&Text, &DurableGroup)> {
         self.groups.range(first..)
+    }
+
+    /// The groups that have offsets of a topic, also in open transactions.
+    pub(super) fn groups_with<'a>(&'a self, topic: &'a Text) -> impl Iterator<Item = &'a Text> {
+        let from_first = self.by_topic.range((topic.clone(), Text::new())..);
+        from_first.take_while(move |(other, _)| other == topic).map(|(_, group)| group)
     }
 
     /// What is committed for a partition, also in open transactions.
@@ -234,9 +251,10 @@ impl DurableState {
                 }
                 let newer = |existing: &CommittedOffset| existing.record_offset < committed.record_offset;
                 if commit && found.offsets.get(&partition).is_none_or(newer) {
-                    self.put(group.clone(), partition, committed);
+                    self.put(group.clone(), partition.clone(), committed);
                 }
             }
+            self.unlist_if_unused(&group, &partition.topic);
             self.drop_if_bare(&group);
         }
         for group in &touched {
@@ -251,6 +269,10 @@ impl DurableState {
         assert_eq!(group.offsets_bytes == 0, group.offsets.is_empty() && group.pending.is_empty(), "{id}");
         if !memory::is_small(group.offsets_bytes) {
             return;
+        }
+        for partition in group.offsets.keys().chain(group.pending.keys()) {
+            let is_listed = self.by_topic.contains(&(partition.topic.clone(), id.clone()));
+            assert!(is_listed, "{partition:?} of {id} would outlast its topic");
         }
         let mut bytes: usize =
             group.offsets.iter().map(|(partition, offset)| offset.memory_bytes(id, partition)).sum();
@@ -321,7 +343,10 @@ impl DurableState {
         let found = self.group_mut(group.clone());
         found.offsets_bytes += committed.memory_bytes(&group, &partition);
         let old = found.offsets.insert(partition.clone(), committed);
-        found.offsets_bytes -= old.map_or(0, |old| old.memory_bytes(&group, &partition));
+        match old {
+            Some(old) => found.offsets_bytes -= old.memory_bytes(&group, &partition),
+            None => drop(self.by_topic.insert((partition.topic, group))),
+        }
     }
 
     fn stage(
@@ -337,6 +362,7 @@ impl DurableState {
         let staged = self.transactions.entry(producer_id).or_default();
         let old = staged.insert((group.clone(), partition.clone()), committed);
         found.offsets_bytes -= old.map_or(0, |old| old.memory_bytes(&group, &partition));
+        self.by_topic.insert((partition.topic, group));
     }
 
     /// A tombstone takes the staged offsets of the partition along: else the marker would bring back an offset of a
@@ -356,7 +382,14 @@ impl DurableState {
                 }
             }
         }
+        self.unlist_if_unused(group, &partition.topic);
         self.drop_if_bare(group);
+    }
+
+    fn unlist_if_unused(&mut self, group: &Text, topic: &Text) {
+        if self.groups.get(group).is_none_or(|found| found.partitions_of(topic).next().is_none()) {
+            self.by_topic.remove(&(topic.clone(), group.clone()));
+        }
     }
 
     fn drop_if_bare(&mut self, group: &Text) {

@@ -88,7 +88,7 @@ impl Coordinator for GroupCoordinator {
             self.set_topics(topics);
             self.set_overrides(overrides);
         }
-        // Each of these looks at all offsets.
+        // Each of these can look at all offsets.
         if news.look_for_gone {
             aside(|| self.forget_gone(now, effects));
         }

@@ -345,3 +345,22 @@ fn a_failed_append_does_not_undo_a_pending_deletion() {
     assert_eq!((h.answer(deletion), h.listing()), (Reply::DeleteGroup(ErrorCode::None), None));
     h.assert_replayed();
 }
+
+#[test]
+fn a_topic_knows_the_groups_that_have_offsets_of_it() {
+    let mut h = harness();
+    let groups_with =
+        |h: &Harness, topic| h.machine.durable().groups_with(&text(topic)).cloned().collect::<Vec<_>>();
+    h.commit_simple("a", &[("t", 0, 1), ("t", 1, 1), ("u", 0, 1)]);
+    for (group, producer_id) in [("b", 7), ("c", 8)] {
+        let mut command = commit_command(group, &[("t", 0, 5)]);
+        command.transaction = Some(Transaction { producer_id, producer_epoch: 0 });
+        h.commit_offsets(command);
+    }
+    assert_eq!(groups_with(&h, "t"), ["a", "b", "c"]);
+    h.marker(7, false);
+    h.marker(8, true);
+    assert_eq!(groups_with(&h, "t"), ["a", "c"]);
+    h.topics_deleted(&["t"]);
+    assert_eq!((groups_with(&h, "t"), groups_with(&h, "u")), (vec![], vec![text("a")]));
+}
