@@ -13,6 +13,9 @@ use crate::share_group::ShareHeartbeatReply;
 use crate::streams_group::StreamsHeartbeatReply;
 use crate::{Append, CoordinatorRecord, RequestToken, Ticket, TopicPartition, Transaction};
 
+/// What an append adds to the tombstones in flight beside its records. Each group needs its own, and they take far longer than a record.
+pub(super) const TOMBSTONES_APPEND_BYTES: usize = 4_096;
+
 /// A reply, and the request that it is for.
 pub(crate) type Answer = (RequestToken, Reply);
 
@@ -244,7 +247,9 @@ impl Appends {
         records: Vec<CoordinatorRecord>,
         then: Then,
     ) -> Append {
-        let append = self.add(group, records, then);
+        let deletion =
+            OffsetRecords { records, tombstones_bytes: TOMBSTONES_APPEND_BYTES, ..OffsetRecords::default() };
+        let append = self.add_offsets(group, deletion, then);
         if let Some(in_flight) = self.groups.get_mut(group) {
             in_flight.deletion = Some(append.ticket);
         }

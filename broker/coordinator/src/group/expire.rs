@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 
-use super::appends::{Appends, OffsetRecords, Then};
+use super::appends::{Appends, OffsetRecords, TOMBSTONES_APPEND_BYTES, Then};
 use super::classic::GroupState;
 use super::command::Reply;
 use super::kind::{GroupKind, LiveGroup};
@@ -114,8 +114,8 @@ pub(super) fn expire(group: &mut LiveGroup, durable: &DurableState, turn: &mut T
     let nothing_left =
         expired.len() == durable.offsets.len() && durable.pending.is_empty() && in_flight.is_empty();
     // Otherwise the offsets go first, and the group with the next check.
-    let fits = expired.is_empty()
-        || turn.tombstones_bytes() + tombstones_bytes(&group.id, &expired) <= TOMBSTONES_IN_FLIGHT_BYTES_MAX;
+    let fits =
+        turn.tombstones_bytes() + tombstones_bytes(&group.id, &expired) <= TOMBSTONES_IN_FLIGHT_BYTES_MAX;
     if may_go && nothing_left && fits && group.is_empty() {
         delete(group, turn, expired, Then::Nothing);
     } else {
@@ -151,7 +151,7 @@ pub(super) fn forget_offsets(turn: &mut Turn<'_>, mut partitions: BTreeSet<Topic
 
 /// Takes the first partitions out and appends their tombstones as one batch.
 fn append_tombstones(turn: &mut Turn<'_>, partitions: &mut BTreeSet<TopicPartition>) {
-    let (mut chunk, mut bytes) = (Vec::new(), 0);
+    let (mut chunk, mut bytes) = (Vec::new(), TOMBSTONES_APPEND_BYTES);
     while chunk.len() < TOMBSTONES_PER_APPEND_MAX
         && bytes < TOMBSTONES_PER_APPEND_BYTES_MAX
         && let Some(partition) = partitions.pop_first()

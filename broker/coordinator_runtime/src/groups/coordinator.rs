@@ -153,7 +153,7 @@ impl Shard<GroupCoordinator> {
         let expire_offsets = Regularly {
             every: Duration::from_millis(options.retention_check_ms.max(1)),
             act: |machine: &mut GroupCoordinator, now, effects| {
-                machine.expire_offsets(Now { wall_ms: Clock::steady_wall_ms(), ..now }, effects);
+                aside(|| machine.expire_offsets(Now { wall_ms: Clock::steady_wall_ms(), ..now }, effects));
             },
         };
         Self::leading(

@@ -364,3 +364,36 @@ fn a_topic_knows_the_groups_that_have_offsets_of_it() {
     h.topics_deleted(&["t"]);
     assert_eq!((groups_with(&h, "t"), groups_with(&h, "u")), (vec![], vec![text("a")]));
 }
+
+#[test]
+fn the_tombstones_of_many_small_groups_take_turns() {
+    let most = expire::TOMBSTONES_IN_FLIGHT_BYTES_MAX / appends::TOMBSTONES_APPEND_BYTES;
+    for is_deleted in [true, false] {
+        let (mut h, mut effects) = (harness(), Effects::default());
+        for number in 0..2 * most {
+            let command = Command::OffsetCommit(commit_command(&number.to_string(), &[("t", 0, 1)]));
+            h.machine.step(h.now, RequestToken(0), command, &mut effects);
+        }
+        // Without the harness, which looks at all groups after each step.
+        let commit_all = |h: &mut Harness, effects: &mut Effects| {
+            while !effects.appends.is_empty() {
+                for append in std::mem::take(&mut effects.appends) {
+                    for record in &append.records {
+                        h.machine.apply(0, None, &record.key, record.value.as_ref()).unwrap();
+                    }
+                    h.machine.committed(h.now, append.ticket, effects);
+                }
+            }
+        };
+        commit_all(&mut h, &mut effects);
+        h.now.wall_ms += 60_000;
+        if is_deleted {
+            h.machine.topics_deleted(h.now, &[text("t")], &mut effects);
+        } else {
+            h.machine.expire_offsets(h.now, &mut effects);
+        }
+        assert!((most / 2..=most + 1).contains(&effects.appends.len()), "{}", effects.appends.len());
+        commit_all(&mut h, &mut effects);
+        assert_eq!(h.machine.durable().groups_count(), 0);
+    }
+}
