@@ -50,6 +50,8 @@ impl BrokerContext {
             }
             R::Response::decode(decoder, version)
         };
-        on_behalf_of(Asker::from(identity), self.relays.ask_once(&self.replicas, broker, &relay, read)).await
+        let asker = Asker::from(identity);
+        on_behalf_of(asker.clone(), self.relays.ask_once(Some(&asker), &self.replicas, broker, &relay, read))
+            .await
     }
 }

@@ -125,15 +125,16 @@ impl Peers {
         Ok(answer)
     }
 
-    /// Sends a request that only Ottla's brokers know. It arrives at most once.
+    /// Sends a request that only Ottla's brokers know. It arrives at most once. `client` is as for [`Self::ask_for`].
     pub async fn ask_once<T>(
         &self,
+        client: Option<&Asker>,
         replicas: &ReplicaManager,
         broker: i32,
         request: &impl BrokerRequest,
         read: impl FnOnce(&mut Decoder) -> Decoded<T>,
     ) -> Result<T, PeersError> {
-        let _place = self.place(None, broker).await?;
+        let _place = self.place(client, broker).await?;
         let mut peer = match self.take(broker) {
             Some(peer) => peer,
             None => self.connect(replicas, broker).await?,
@@ -234,6 +235,7 @@ impl Peers {
 
 #[cfg(test)]
 mod tests {
+    use ottla_wire::between_brokers::ReadTierIndexes;
     use ottla_wire::messages::ListOffsetsRequest;
 
     use super::*;
@@ -280,7 +282,13 @@ mod tests {
             in_use.push(place);
         }
         assert_eq!(in_use.len(), user_share(CONNECTIONS_MAX));
-        assert!(peers.place(Some(&Asker::named("bob")), 98).await.is_ok());
+        let directory = tempfile::tempdir().unwrap();
+        let (replicas, _grant) = crate::test_replicas::led(directory.path());
+        let request = ReadTierIndexes { questions: bytes::Bytes::new() };
+        let ask = |client| peers.ask_once(Some(client), &replicas, 98, &request, |_| Ok(()));
+        let bob = Asker::named("bob");
+        assert!(matches!(ask(&askers[0]).await, Err(PeersError::Busy(98))));
+        assert!(matches!(ask(&bob).await, Err(PeersError::NoAddress(98))));
     }
 
     #[tokio::test]

@@ -439,9 +439,10 @@ impl Connection {
                     self.guest.speaks();
                 }
                 self.client.is_signing_in = !self.authentication.is_done();
+                let (api, asked_for_others) = (Asked::of(&frame).api, self.client.asks_for_others);
                 let answer = (self.context.handler)(&mut self.client, frame);
-                if self.client.asks_for_others {
-                    self.pace.leave_queue_of_user();
+                if self.client.asks_for_others && !asked_for_others {
+                    self.pace.queue_by_kind(api);
                 }
                 answer
             }
@@ -453,6 +454,7 @@ impl Connection {
                 self.recipient =
                     Arc::new(Recipient::new(self.context.memory, &principal, self.address, close));
                 self.pace = Pace::of(&principal, self.address);
+                self.client.asks_for_others = false;
                 self.client.principal = Arc::new(principal);
                 self.reader.trust(
                     self.context.frame_bytes_max,

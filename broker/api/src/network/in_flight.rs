@@ -32,7 +32,7 @@ pub(super) fn is_steady(api: i16) -> bool {
 /// What a connection remembers of a request until its answer is there.
 #[derive(Clone, Copy)]
 pub(super) struct Asked {
-    api: i16,
+    pub(super) api: i16,
     /// What the request takes while it waits. The records of a Produce request are in the log by then, and its handler counts the rest.
     pub(super) held_bytes: usize,
 }

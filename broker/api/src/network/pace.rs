@@ -81,6 +81,13 @@ impl Pace {
         self.of_user = None;
     }
 
+    /// A broker keeps separate connections for markers, for checks of transactions and for relayed requests. Each kind gets its own queue,
+    /// so that a user who keeps one kind busy does not hold up the others. `api` is that of the connection's first such request.
+    pub(super) fn queue_by_kind(&mut self, api: i16) {
+        self.of_client = Queue::of(Asker::named(format!("{} with API {api}", self.of_client.asker)));
+        self.leave_queue_of_user();
+    }
+
     fn queues(&self) -> impl Iterator<Item = &Arc<Queue>> {
         [&self.of_client].into_iter().chain(&self.of_user)
     }
@@ -314,5 +321,18 @@ mod tests {
         assert!(!gets_place(&all[1]) && gets_place(&all[3]));
         long.leave_to_other_clients();
         assert!(gets_place(&all[1]) && !gets_place(&all[2]));
+    }
+
+    #[tokio::test]
+    async fn what_a_broker_asks_for_its_clients_queues_up_by_kind() {
+        let of_kind = |api: ApiKey| {
+            let mut pace = Pace::of(&Principal::user("a broker"), [10, 0, 0, 1].into());
+            pace.queue_by_kind(api.code());
+            pace
+        };
+        let (checks, now): (Vec<_>, _) =
+            ((0..20).map(|_| of_kind(ApiKey::AddPartitionsToTxn)).collect(), Instant::now());
+        checks[0].note_turn(now, now + LONG_ENOUGH);
+        assert!(checks[1].must_queue(now) && !of_kind(ApiKey::WriteTxnMarkers).must_queue(now));
     }
 }

@@ -37,9 +37,40 @@ impl RequestCharge {
 
     /// Counts the time since `started`; the answer tells the client to be quiet if that was too much. Brokers are let be.
     pub fn apply(charge: Option<Self>, client: &Client, started: Instant, answer: Answer) -> Answer {
-        let Some(charge) = charge.filter(|_| !client.is_broker) else { return answer };
+        let Some(charge) = charge.filter(|_| !client.is_broker && !client.asks_for_others) else {
+            return answer;
+        };
         let client_id = charge.client_id.as_deref().unwrap_or_default();
         let throttle_time_ms = charge.quotas.count_time(&charge.principal, client_id, started.elapsed());
         tell_later(answer, charge.api_key, charge.version, throttle_time_ms)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::quotas::{QuotaLimits, QuotaWindows};
+
+    #[test]
+    fn what_a_broker_asks_for_its_clients_counts_for_no_default_quota() {
+        let (quotas, mut limits) = (Quotas::new(QuotaWindows::default()), QuotaLimits::default());
+        limits.set(&[("user", None)], "request_percentage", 0.001);
+        quotas.publish(limits);
+        let mut client = Client::new(([10, 0, 0, 1], 1).into(), "INTERNAL".into());
+        for asks_for_others in [true, false] {
+            client.asks_for_others = asks_for_others;
+            let charge = RequestCharge {
+                quotas: Arc::clone(&quotas),
+                principal: Arc::clone(&client.principal),
+                client_id: None,
+                api_key: ApiKey::WriteTxnMarkers,
+                version: 1,
+            };
+            let started = Instant::now().checked_sub(Duration::from_secs(1)).unwrap();
+            drop(RequestCharge::apply(Some(charge), &client, started, Answer::None));
+            assert_eq!(quotas.count_time(&client.principal, "", Duration::ZERO) == 0, asks_for_others);
+        }
     }
 }

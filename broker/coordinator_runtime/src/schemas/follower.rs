@@ -198,7 +198,8 @@ impl SchemaService {
         if leader == self.broker_id() {
             return Ok(self.read(request));
         }
-        let asking = self.peers.ask_once(&self.foundation.replicas, leader, request, SchemaRecords::read);
+        let asking =
+            self.peers.ask_once(None, &self.foundation.replicas, leader, request, SchemaRecords::read);
         let answer = self.during(leadership, asking).await.ok_or("the leader of _schemas has changed")?;
         answer.map_err(|error| error.to_string())
     }

@@ -73,7 +73,8 @@ impl SchemaService {
     pub async fn forward(&self, change: &ChangeSchemas) -> Result<Bytes, Refusal> {
         let leadership = self.leadership().ok_or_else(no_leader)?;
         let leader = leadership.leader.ok_or_else(no_leader)?;
-        let asking = self.peers.ask_once(&self.foundation.replicas, leader, change, SchemasChanged::read);
+        let asking =
+            self.peers.ask_once(None, &self.foundation.replicas, leader, change, SchemasChanged::read);
         match self.during(leadership, asking).await {
             Some(Ok(SchemasChanged { error_code: 0, body })) => Ok(body),
             Some(Ok(SchemasChanged { error_code: code, body })) => {
