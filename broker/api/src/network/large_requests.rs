@@ -16,6 +16,10 @@ const STEADY_ITEMS_MAX: usize = 5_000;
 /// Or from this size on.
 const LARGE_STEADY_BYTES: usize = 8 << 20;
 
+/// However short these requests are, they can go over hundreds of thousands of entries that a client has made.
+const LISTS: [ApiKey; 4] =
+    [ApiKey::ListTransactions, ApiKey::DescribeTransactions, ApiKey::DescribeProducers, ApiKey::ListGroups];
+
 pub(super) fn is_of(frame: &[u8], api: ApiKey) -> bool {
     frame.starts_with(&api.code().to_be_bytes())
 }
@@ -23,7 +27,7 @@ pub(super) fn is_of(frame: &[u8], api: ApiKey) -> bool {
 /// Whether a request needs a turn. A follower's first Fetch lists all its partitions, and must not wait behind clients.
 pub(super) fn is_large(frame: &Bytes, may_replicate: impl FnOnce() -> bool) -> bool {
     if !(LARGE_BYTES..LARGE_STEADY_BYTES).contains(&frame.len()) {
-        frame.len() >= LARGE_BYTES
+        frame.len() >= LARGE_BYTES || LISTS.iter().any(|api| is_of(frame, *api))
     } else if is_of(frame, ApiKey::Produce) {
         has_many_items::<ProduceRequest>(frame)
     } else if is_of(frame, ApiKey::Fetch) {
@@ -104,5 +108,12 @@ mod tests {
         );
         assert!(of_client(produce(10_000, 0)) && of_client(fetch(10_000)) && of_client(produce(1, 9 << 20)));
         assert!(!is_large(&fetch(100_000), || true) && is_large(&produce(10_000, 0), || true));
+    }
+
+    #[test]
+    fn a_short_request_for_a_long_list_is_large() {
+        let short = |api: ApiKey| Bytes::from([api.code(), 0, 0, 1, -1].map(i16::to_be_bytes).concat());
+        assert!(is_large(&short(ApiKey::ListTransactions), || false));
+        assert!(!is_large(&short(ApiKey::EndTxn), || false));
     }
 }
