@@ -6,7 +6,7 @@ use ottla_wire::error_code::ErrorCode;
 use ottla_wire::text::Text;
 
 use super::TransactionCoordinator;
-use super::state::TransactionState;
+use super::state::{DurableState, TransactionMetadata, TransactionState};
 
 /// A transactional id in all detail.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,18 +74,7 @@ impl TransactionCoordinator {
             return Err(ErrorCode::NotCoordinator);
         }
         let found = self.durable.transaction(transactional_id).ok_or(ErrorCode::TransactionalIdNotFound)?;
-        let mut topics: BTreeMap<Text, Vec<i32>> = BTreeMap::new();
-        for partition in &found.partitions {
-            topics.entry(partition.topic.clone()).or_default().push(partition.partition);
-        }
-        Ok(TransactionDescription {
-            state: found.state,
-            timeout_ms: found.timeout_ms,
-            start_ms: found.start_ms,
-            producer_id: found.producer_id,
-            producer_epoch: found.producer_epoch,
-            topics,
-        })
+        Ok(description(found))
     }
 
     /// The transactional ids that pass the filter. `wall_ms`: milliseconds since the Unix epoch.
@@ -100,21 +89,40 @@ impl TransactionCoordinator {
         if filter.only_unknown_states {
             return Ok(Vec::new());
         }
-        let is_old_enough = |start_ms: i64| {
-            let has_run_for_ms = wall_ms.saturating_sub(start_ms);
-            filter.duration_ms.is_none_or(|duration_ms| start_ms >= 0 && has_run_for_ms > duration_ms)
-        };
-        let passing = self.durable.transactions().filter(|(_, found)| {
-            (filter.states.is_empty() || filter.states.contains(&found.state))
-                && (filter.producer_ids.is_empty() || filter.producer_ids.contains(&found.producer_id))
-                && is_old_enough(found.start_ms)
-        });
-        Ok(passing
-            .map(|(id, found)| TransactionListing {
-                transactional_id: id.clone(),
-                producer_id: found.producer_id,
-                state: found.state,
-            })
-            .collect())
+        Ok(listings(&self.durable, wall_ms, filter))
     }
+}
+
+fn description(found: &TransactionMetadata) -> TransactionDescription {
+    let mut topics: BTreeMap<Text, Vec<i32>> = BTreeMap::new();
+    for partition in &found.partitions {
+        topics.entry(partition.topic.clone()).or_default().push(partition.partition);
+    }
+    TransactionDescription {
+        state: found.state,
+        timeout_ms: found.timeout_ms,
+        start_ms: found.start_ms,
+        producer_id: found.producer_id,
+        producer_epoch: found.producer_epoch,
+        topics,
+    }
+}
+
+fn listings(durable: &DurableState, wall_ms: i64, filter: &TransactionFilter) -> Vec<TransactionListing> {
+    let is_old_enough = |start_ms: i64| {
+        let has_run_for_ms = wall_ms.saturating_sub(start_ms);
+        filter.duration_ms.is_none_or(|duration_ms| start_ms >= 0 && has_run_for_ms > duration_ms)
+    };
+    let passing = durable.transactions().filter(|(_, found)| {
+        (filter.states.is_empty() || filter.states.contains(&found.state))
+            && (filter.producer_ids.is_empty() || filter.producer_ids.contains(&found.producer_id))
+            && is_old_enough(found.start_ms)
+    });
+    passing
+        .map(|(id, found)| TransactionListing {
+            transactional_id: id.clone(),
+            producer_id: found.producer_id,
+            state: found.state,
+        })
+        .collect()
 }

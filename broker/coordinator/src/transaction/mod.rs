@@ -134,6 +134,15 @@ struct Live {
     waiters: Vec<Waiter>,
 }
 
+impl Live {
+    fn is_nothing(&self) -> bool {
+        self.last_producer_epoch == NO_PRODUCER_EPOCH
+            && !self.is_changing
+            && self.markers.is_none()
+            && self.waiters.is_empty()
+    }
+}
+
 impl Default for Live {
     fn default() -> Self {
         Self {
@@ -427,14 +436,8 @@ impl TransactionCoordinator {
 
     /// Removes the entry of an id that has nothing pending, so that the map stays small.
     fn drop_if_nothing(&mut self, id: &Text) {
-        let is_nothing = |live: &Live| {
-            live.last_producer_epoch == NO_PRODUCER_EPOCH
-                && !live.is_changing
-                && live.markers.is_none()
-                && live.waiters.is_empty()
-        };
         let is_unknown = self.durable.transaction(id).is_none();
-        if self.live.get(id).is_some_and(|live| is_nothing(live) || (is_unknown && !live.is_changing)) {
+        if self.live.get(id).is_some_and(|live| live.is_nothing() || (is_unknown && !live.is_changing)) {
             self.live.remove(id);
         }
     }
