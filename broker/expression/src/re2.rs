@@ -58,4 +58,12 @@ mod tests {
             assert!(Re2::new(pattern).is_err(), "{pattern}");
         }
     }
+
+    #[test]
+    fn groups_take_no_room_in_the_engine() {
+        let pattern = Re2::new(&format!("{}(?P<one>a|b)+(?<two>c)", "()".repeat(3_000))).unwrap();
+        assert_eq!(pattern.0.captures_len(), 1, "only the match as a whole");
+        assert!(pattern.is_match("abc") && !pattern.is_match("c"));
+        assert!(Re2::new("(?P<one>a)(?P<one>b)").is_err());
+    }
 }

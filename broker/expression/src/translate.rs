@@ -1,6 +1,7 @@
 //! Translates a dialect for the engines. Every character that could have another meaning there is written as a number, so only
 //! the structure of the pattern can act as syntax.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
 /// The syntax of a pattern.
@@ -20,6 +21,7 @@ pub(crate) fn translate(pattern: &str, dialect: Dialect) -> Result<String, Strin
         at: 0,
         out: String::new(),
         groups: 0,
+        names: BTreeSet::new(),
         ignores_case: false,
     };
     translator.all()?;
@@ -49,6 +51,8 @@ pub(crate) struct Translator {
     pub(crate) out: String,
     /// That capture, so far.
     groups: usize,
+    /// Of the groups of RE2, which the engine does not see.
+    names: BTreeSet<String>,
     /// Anywhere in the pattern.
     ignores_case: bool,
 }
@@ -177,14 +181,18 @@ impl Translator {
     }
 
     /// Parses what follows an opening parenthesis.
+    ///
+    /// No group of RE2 captures, because nobody asks what it has matched. The engine would keep room for each group in each state,
+    /// outside of its limits, and that can take gigabytes.
     fn group(&mut self) -> Result<(), String> {
+        let is_java = self.dialect == Dialect::Java;
         self.out.push('(');
         if !self.take("?") {
             self.groups += 1;
+            self.out.push_str(if is_java { "" } else { "?:" });
             return Ok(());
         }
         self.out.push('?');
-        let is_java = self.dialect == Dialect::Java;
         if is_java {
             for kind in [":", "=", "!", ">", "<=", "<!"] {
                 if self.take(kind) {
@@ -197,7 +205,13 @@ impl Translator {
             let name = self.until('>').filter(|name| is_name(name));
             let name = name.ok_or("a group name must consist of letters and digits and end with '>'")?;
             self.groups += 1;
-            self.out.extend(["P<", &name, ">"]);
+            if is_java {
+                self.out.extend(["P<", &name, ">"]);
+            } else if self.names.insert(name) {
+                self.out.push(':');
+            } else {
+                return Err("two groups have the same name".to_owned());
+            }
             return Ok(());
         }
         self.flags()
