@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::{HttpBody, to_bytes};
+use axum::body::HttpBody;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -13,6 +13,8 @@ use ottla_api::context::BrokerContext;
 use ottla_api::identity::Identity;
 use ottla_registry::{BODY_BYTES_MAX, Call, Reason, Refusal};
 use ottla_security::turns::{Asker, Capacity, Turns};
+
+use crate::http::read_body;
 
 /// Types of responses; we prefer the first.
 const MEDIA_TYPES: [&str; 3] =
@@ -76,10 +78,10 @@ impl Port {
         let asker = Asker::from(identity);
         let of_client = self.clients.wait_with(&asker, bytes).ok_or_else(busy)?;
         let of_all = self.bodies.try_take(&asker, bytes >> 10).ok_or_else(busy)?;
-        call.body = tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, BODY_BYTES_MAX))
+        call.body = tokio::time::timeout(BODY_TIMEOUT, read_body(body, BODY_BYTES_MAX))
             .await
             .map_err(|_| Reason::SlowRequest.because("The request body did not arrive in time"))?
-            .map_err(|_| ottla_registry::Request::too_large())?;
+            .ok_or_else(ottla_registry::Request::too_large)?;
         if !is_json(&head.headers) {
             return Err(Reason::UnsupportedMediaType
                 .because("The body must be JSON: send 'Content-Type: application/json'"));

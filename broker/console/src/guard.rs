@@ -14,7 +14,7 @@ use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{HeaderMap, HeaderValue, Method, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use ottla_admin::http::{BASIC_CHALLENGE, HttpCaller, sites};
+use ottla_admin::http::{BASIC_CHALLENGE, HttpCaller, read_body, sites};
 use ottla_admin::operations::TURN;
 use ottla_security::Unread;
 use ottla_security::turns::Asker;
@@ -56,7 +56,7 @@ pub(crate) async fn api(
         Ok(caller) => {
             // Before its turn: a body that never ends must not hold one.
             let (head, body) = request.into_parts();
-            let Ok(body) = to_bytes(body, BODY_BYTES_MAX).await else {
+            let Some(body) = read_body(body, BODY_BYTES_MAX).await else {
                 return ApiError::too_large(format!("the request is larger than {BODY_BYTES_MAX} bytes"))
                     .into_response();
             };

@@ -12,6 +12,7 @@ use axum::body::{Body, HttpBody};
 use axum::http::header::CONTENT_LENGTH;
 use axum::response::Response;
 use bytes::Bytes;
+use futures_util::StreamExt;
 use hyper::body::{Frame, SizeHint};
 use ottla_security::Unread;
 use ottla_security::asker::Asker;
@@ -19,6 +20,19 @@ use tokio::time::{Instant, Sleep};
 
 /// After its login has ended, a stream has this long to tell the client what became of its last records.
 const LAST_ANSWERS_MAX: Duration = Duration::from_secs(5);
+
+/// The whole body of a request. `None`: it is longer than `bytes_max`, or it broke off.
+///
+/// Each part is copied as it arrives. A part of one byte would otherwise keep a whole read buffer of its connection.
+pub async fn read_body(body: Body, bytes_max: usize) -> Option<Bytes> {
+    let (mut parts, mut whole) = (body.into_data_stream(), Vec::new());
+    while let Some(part) = parts.next().await {
+        let part = part.ok().filter(|part| whole.len() + part.len() <= bytes_max)?;
+        whole.extend_from_slice(&part);
+    }
+    whole.shrink_to_fit();
+    Some(whole.into())
+}
 
 /// The body of a request, which fails if it is not complete at `ends_at`.
 pub(super) fn request(body: Body, ends_at: Option<Instant>) -> Body {
@@ -86,7 +100,7 @@ impl HttpBody for Limited {
 
 #[cfg(test)]
 mod tests {
-    use futures_util::{StreamExt, stream};
+    use futures_util::{FutureExt, stream};
     use http_body_util::BodyExt;
     use ottla_security::Memory;
 
@@ -124,5 +138,16 @@ mod tests {
         assert_eq!(memory.held(), 3);
         drop(part);
         assert_eq!(memory.held(), 0);
+    }
+
+    #[tokio::test]
+    async fn a_body_that_is_arriving_keeps_no_read_buffer() {
+        let buffer = Bytes::from(vec![0; 8 << 10]);
+        let parts = stream::iter([Ok::<_, std::io::Error>(buffer.slice(..1))]).chain(stream::pending());
+        let mut reading = Box::pin(read_body(Body::from_stream(parts), 100));
+        assert!((&mut reading).now_or_never().is_none());
+        assert!(buffer.is_unique());
+        assert_eq!(read_body(Body::from("all"), 3).await.unwrap(), "all");
+        assert!(read_body(open_stream(), 2).await.is_none());
     }
 }

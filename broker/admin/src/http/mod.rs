@@ -21,11 +21,11 @@ pub mod sites;
 
 use axum::http::HeaderValue;
 
+pub use self::bodies::read_body;
 pub use self::client_port::{ClientApi, ClientPort};
 pub use self::incoming::HttpCaller;
 pub use self::login::Login;
 
-/// What `WWW-Authenticate` says to ask for a password.
 /// Asks a caller for its user name and password.
 pub const BASIC_CHALLENGE: &str = "Basic realm=\"Ottla\", charset=\"UTF-8\"";
 
