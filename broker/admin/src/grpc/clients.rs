@@ -10,15 +10,17 @@
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
-use axum::body::Body;
+use axum::body::{Body, Bytes};
 use axum::extract::{Request, State};
 use axum::middleware::map_request_with_state;
 use axum::response::Response;
-use futures_util::StreamExt;
+use futures_util::{StreamExt, stream};
 use ottla_api::authorization::Operation;
 use ottla_security::entrance::network;
-use ottla_security::turns::{Asker, Capacity, Turns};
+use ottla_security::turns::{Asker, Capacity, Taken, Turns};
 use ottla_security::{GrpcCaller, NodeLogin, Principal, Unread};
+use tokio::sync::mpsc;
+use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 use tonic::service::Routes;
 
@@ -112,24 +114,50 @@ impl Unfinished {
     }
 
     /// The body of a request that has just begun. It counts until it is dropped.
+    ///
+    /// A task copies the parts as they arrive, even if the service does not read on. A part of one byte would otherwise keep a whole read
+    /// buffer of its connection, and nothing would count that.
     fn limit(self: Arc<Self>, client: Asker, body: Body) -> Body {
-        let (mut bytes, mut permits) = (0, Vec::new());
-        Body::from_stream(body.into_data_stream().map(move |part| {
-            let part = part.map_err(|error| Status::from_error(error.into_inner()))?;
-            bytes += part.len();
-            if bytes > self.request_bytes_max {
-                return Err(Status::resource_exhausted(format!(
-                    "a request from a client that has not authenticated can have at most {} bytes",
-                    self.request_bytes_max
-                )));
+        let (sender, mut counted) = mpsc::unbounded_channel();
+        let reading = AbortOnDropHandle::new(tokio::spawn(async move {
+            let (mut parts, mut bytes) = (body.into_data_stream(), 0);
+            while let Some(part) = parts.next().await {
+                let part = part.map_err(|error| Status::from_error(error.into_inner())).and_then(|part| {
+                    bytes += part.len();
+                    Ok((self.count(&client, part.len(), bytes)?, Bytes::copy_from_slice(&part)))
+                });
+                let is_last = part.is_err();
+                if sender.send(part).is_err() || is_last {
+                    return;
+                }
             }
-            let kib = part.len().div_ceil(1024);
-            let both = self.by_client.wait_with(&client, part.len()).zip(self.all.try_take(&client, kib));
-            permits.push(
-                both.ok_or_else(|| Status::resource_exhausted("too many large requests are in progress"))?,
-            );
-            Ok(part)
+        }));
+        let mut permits = Vec::new();
+        Body::from_stream(stream::poll_fn(move |task| {
+            let _until_dropped = &reading;
+            counted.poll_recv(task).map_ok(|(permit, part)| {
+                permits.push(permit);
+                part
+            })
         }))
+    }
+
+    /// Counts a part as at least 1 KiB. With it, its request has `request_bytes`.
+    fn count(
+        &self,
+        client: &Asker,
+        part_bytes: usize,
+        request_bytes: usize,
+    ) -> Result<(Taken, Taken), Status> {
+        if request_bytes > self.request_bytes_max {
+            return Err(Status::resource_exhausted(format!(
+                "a request from a client that has not authenticated can have at most {} bytes",
+                self.request_bytes_max
+            )));
+        }
+        let kib = part_bytes.div_ceil(1024).max(1);
+        let both = self.by_client.wait_with(client, part_bytes).zip(self.all.try_take(client, kib));
+        both.ok_or_else(|| Status::resource_exhausted("too many large requests are in progress"))
     }
 }
 
@@ -176,5 +204,19 @@ mod tests {
         assert!(open("bob", 0).is_some());
         drop(held);
         assert!(open("eve", 0).is_some());
+    }
+
+    #[tokio::test]
+    async fn parts_count_and_keep_no_read_buffer_even_if_the_service_does_not_read() {
+        let (users, buffer) = (Unfinished::new(usize::MAX), Bytes::from(vec![0; 16 << 10]));
+        let parts = stream::iter([Ok::<_, std::io::Error>(buffer.slice(..1))]).chain(stream::pending());
+        let body = Arc::clone(&users).limit(Asker::default(), Body::from_stream(parts));
+        let is_free = || users.all.try_take(&Asker::default(), UNFINISHED_KIB_MAX).is_some();
+        tokio::task::yield_now().await;
+        assert!(buffer.is_unique() && !is_free());
+        drop(body);
+        tokio::task::yield_now().await;
+        assert!(is_free());
+        assert_eq!(Arc::strong_count(&users), 1, "the task has ended");
     }
 }
