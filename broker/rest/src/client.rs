@@ -171,15 +171,7 @@ impl Client {
 
     /// Whether it is worth fetching so many bytes, which are counted only when they have arrived.
     pub(crate) fn has_room(&self, bytes: usize) -> bool {
-        !Memory::of_process().is_full_of_requests() && self.take_memory(bytes).is_some()
-    }
-
-    /// Counts bytes for the client and for its user.
-    fn take_memory(&self, bytes: usize) -> Option<(OwnedSemaphorePermit, Taken)> {
-        self.node
-            .turns
-            .count_for_client(&self.asker, bytes)
-            .zip(self.node.memory.try_take(&self.asker, bytes >> 10))
+        self.node.take_memory(&self.asker, bytes).is_some()
     }
 
     /// Makes `held` count `bytes` in all. A small difference is not counted, so small requests work when memory is short.
@@ -188,11 +180,10 @@ impl Client {
         if more <= QUICK_BYTES_MAX {
             return Ok(());
         }
-        let memory = Memory::of_process();
-        let Some(permit) = self.take_memory(more).filter(|_| !memory.is_full_of_requests()) else {
+        let Some(permit) = self.node.take_memory(&self.asker, more) else {
             return Err(Code::TOO_MANY.because("too many large requests are in progress; try again later"));
         };
-        held.parts.push((permit, memory.charge(more)));
+        held.parts.push((permit, Memory::of_process().charge(more)));
         held.bytes = bytes;
         Ok(())
     }

@@ -23,7 +23,7 @@ pub(crate) struct Node {
     /// For long computing, and for counting the memory of each client.
     pub(crate) turns: Turns,
     /// A permit for each KiB of large requests and responses.
-    pub(crate) memory: Capacity,
+    memory: Capacity,
     pub(crate) metrics: Metrics,
     users: Mutex<HashMap<String, Arc<User>>>,
 }
@@ -44,16 +44,26 @@ impl Node {
         if let Some((_, node)) = nodes.iter().find(|(broker, _)| broker.as_ptr() == Arc::as_ptr(context)) {
             return Arc::clone(node);
         }
-        let node = Arc::new(Self {
+        let node = Arc::new(Self::new());
+        nodes.push((Arc::downgrade(context), Arc::clone(&node)));
+        node
+    }
+
+    fn new() -> Self {
+        Self {
             requests: Places::new(REQUESTS_MAX, REQUESTS_PER_CLIENT_MAX),
             relays: Places::new(RELAYS_MAX, RELAYS_PER_CLIENT_MAX),
             turns: Turns::for_long_steps(),
             memory: Capacity::new(Memory::of_process().max().max(MEMORY_BYTES_MIN) >> 10),
             metrics: Metrics::default(),
             users: Mutex::default(),
-        });
-        nodes.push((Arc::downgrade(context), Arc::clone(&node)));
-        node
+        }
+    }
+
+    /// Counts bytes for a client and for its user. What Kafka clients hold does not matter here: one of them can keep their memory full
+    /// with requests that it does not complete.
+    pub(crate) fn take_memory(&self, client: &Asker, bytes: usize) -> Option<(OwnedSemaphorePermit, Taken)> {
+        self.turns.count_for_client(client, bytes).zip(self.memory.try_take(client, bytes >> 10))
     }
 
     pub(crate) fn user(&self, principal: String) -> Arc<User> {
@@ -134,5 +144,14 @@ mod tests {
         assert_eq!(places.take(&eve(2), "things").unwrap_err().to_string(), "this node has too many things");
         drop(first);
         assert!(places.take(&eve(2), "things").is_ok());
+    }
+
+    #[test]
+    fn one_user_leaves_memory_to_others_whatever_it_holds_on_any_port() {
+        let (node, memory) = (Node::new(), Memory::of_process());
+        let _of_kafka_requests = memory.charge(memory.max());
+        let held: Vec<_> = (0..100).filter_map(|host| node.take_memory(&eve(host), 16 << 20)).collect();
+        assert_eq!(held.len() * (16 << 20), memory.max() / 4 * 3);
+        assert!(node.take_memory(&Asker::named("bob"), 24 << 20).is_some());
     }
 }
