@@ -1,8 +1,10 @@
 //! Compares names with regular expressions that clients send.
 //!
 //! A pattern of 60 bytes can cost many milliseconds for each name. So this work runs on a thread that serves no clients, in short
-//! slices. Clients take turns, so one that sends many patterns does not delay the patterns of others. All patterns together use at
-//! most a quarter of a core.
+//! slices. Clients take turns, so one that sends many patterns does not delay the patterns of others. A user's patterns use at most a
+//! quarter of a core, and all together half of one.
+//!
+//! A slice cannot end in the middle of a name, and a long one can take seconds. So one user leaves a second turn to the others.
 
 use std::ops::Deref;
 use std::time::{Duration, Instant};
@@ -14,14 +16,20 @@ use ottla_wire::text::Text;
 
 /// How long one client's pattern is worked on before it is the next one's turn.
 const SLICE: Duration = Duration::from_millis(20);
-/// After a slice, nobody has a turn for so many times as long as it took.
+/// After a slice, its turn stays taken for so many times as long as it took.
 const PAUSE_TIMES: u32 = 3;
 /// A pattern that needs more work than this is refused.
 const WORK_MAX: Duration = Duration::from_secs(2);
 
 /// See the module.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Expressions(Turns);
+
+impl Default for Expressions {
+    fn default() -> Self {
+        Self(Turns::for_long_steps())
+    }
+}
 
 /// Items that are being compared with a pattern.
 struct Search<T, List, IsWanted> {
@@ -161,5 +169,14 @@ mod tests {
             "the others did not wait for them"
         );
         flood.iter().for_each(tokio::task::JoinHandle::abort);
+    }
+
+    #[tokio::test]
+    async fn a_slice_that_does_not_end_holds_up_only_its_user() {
+        let expressions = Expressions::default();
+        let _slice = expressions.0.next(&asker(1)).await.unwrap();
+        let bob = Asker::named("bob");
+        let asked = expressions.matching(&bob, "x+-7".into(), || Ok(names(10)), |_| true);
+        assert!(tokio::time::timeout(Duration::from_secs(10), asked).await.is_ok());
     }
 }
