@@ -12,6 +12,7 @@ use super::model::{
 use super::patterns;
 use super::references::{Draft, Place, References};
 use super::values::{Number, ValueKey};
+use crate::budget::BYTES_PER_STEP;
 use crate::document::Document;
 use crate::error::excerpt;
 use crate::{Budget, SchemaError};
@@ -219,7 +220,7 @@ impl<'a> Parser<'a> {
         let lists =
             [self.read("enum", "a list", Document::as_array), self.get("const").map(std::slice::from_ref)];
         for values in lists.into_iter().flatten() {
-            let keys = values.iter().map(|value| ValueKey::new(&value.to_value(), self.budget));
+            let keys = values.iter().map(|value| key_of(value, self.budget));
             parts.push(("enum", Shape::Enum(Box::new(keys.collect::<Result<_, _>>()?))));
         }
         for quantifier in [Quantifier::All, Quantifier::Any, Quantifier::One] {
@@ -255,7 +256,7 @@ impl<'a> Parser<'a> {
         let mut branches = IndexMap::<ValueKey, Branch>::new();
         for document in documents {
             branches
-                .entry(ValueKey::new(&document.to_value(), self.budget)?)
+                .entry(key_of(document, self.budget)?)
                 .and_modify(|earlier| earlier.is_repeated = true)
                 .or_insert_with_key(|key| branch(self.child(document), key.text()));
         }
@@ -394,6 +395,21 @@ impl<'a> Parser<'a> {
             }
         }
         rules
+    }
+}
+
+/// A key is as short for a number of a million digits as for any other, and each level around that number reads it again.
+fn key_of(document: &Document, budget: &mut Budget) -> Result<ValueKey, SchemaError> {
+    budget.spend(long_number_steps(document))?;
+    ValueKey::new(&document.to_value(), budget)
+}
+
+fn long_number_steps(document: &Document) -> usize {
+    match document {
+        Document::Number(text) => text.len() / BYTES_PER_STEP,
+        Document::Array(items) => items.iter().map(long_number_steps).sum(),
+        Document::Object(members) => members.values().map(long_number_steps).sum(),
+        _ => 0,
     }
 }
 

@@ -89,3 +89,14 @@ fn a_schema_and_its_imports_share_one_limit_for_their_documents() {
         (0..5).map(|number| Import { name: number.to_string(), text: text.as_str().into() }).collect();
     assert!(is_too_complex(Schema::parse(SchemaType::Json, &text, &imports)));
 }
+
+#[test]
+fn a_long_number_is_paid_for_each_time_that_it_is_read() {
+    let parse = |levels: usize| {
+        let (before, after) = (r#"{"allOf":["#.repeat(levels), "]}".repeat(levels));
+        let text = format!(r#"{before}{{"const":0.{}}}{after}"#, "1".repeat(100_000));
+        Schema::parse_within(SchemaType::Json, &text, &[], &mut Budget::new(100_000))
+    };
+    assert!(parse(2).is_ok());
+    assert!(is_too_complex(parse(100)));
+}
