@@ -589,4 +589,22 @@ mod tests {
         security.refresh(Sources::default());
         assert!(!doors.grpc_is_open());
     }
+
+    #[tokio::test]
+    async fn while_strangers_fill_their_memory_only_addresses_with_little_can_send_large_frames() {
+        let read = async |host: u8, length: i32| {
+            let mut stream: Box<dyn PeerStream> = Box::new(io::Cursor::new(vec![0; 64 << 10]));
+            read_frame(&mut stream, ([10, 9, 9, host], 1).into(), length, 64 << 10).await.is_ok()
+        };
+        let memory = Memory::of_strangers();
+        let greedy = Recipient::stranger([10, 9, 9, 1].into(), CancellationToken::new());
+        let _holding = greedy.hold_large_buffer(memory.max() / 2);
+        assert!(read(1, 64 << 10).await, "there is memory left");
+        assert!(!read(1, -1).await && !read(1, (64 << 10) + 1).await);
+        let _charge = memory.charge(memory.max());
+        assert_eq!(
+            [read(1, 64 << 10).await, read(1, 100).await, read(2, 64 << 10).await],
+            [false, true, true]
+        );
+    }
 }
