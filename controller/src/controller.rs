@@ -26,7 +26,7 @@ use tonic::service::interceptor::InterceptedService;
 use crate::identity::{Identity, IdentityError};
 use crate::leader::{Decided, LeaderOptions, LeaderTask};
 use crate::leadership::{Leader, Leadership};
-use crate::network::{MESSAGE_BYTES_MAX, Network};
+use crate::network::{MESSAGE_BYTES_MAX, Network, refuses};
 use crate::quorum::{Keeper, Places, Pulse, QuorumChanges, Registrar, Succession, stand_aside};
 use crate::service::controller::ControllerService;
 use crate::service::raft::RaftService;
@@ -49,6 +49,8 @@ const REQUEST_ENTRIES_MAX: u64 = 64;
 const SNAPSHOT_TIMEOUT_MS: u64 = 30_000;
 /// How long a leader that stops waits for another one to take over.
 const TRANSFER_PATIENCE: Duration = Duration::from_millis(1_500);
+/// How often it checks meanwhile whether that one has ended too, as it does when a whole cluster stops.
+const SUCCESSOR_CHECK: Duration = Duration::from_millis(100);
 /// Kafka's observers are forgotten after so long, too.
 const OBSERVER_SILENCE_MAX: Duration = Duration::from_secs(300);
 /// A member that has not answered the leader for so many election timeouts counts as down.
@@ -168,6 +170,7 @@ pub struct Controller {
     store: SledStore,
     machine: StateMachine,
     leadership: Leadership,
+    network: Network,
     decided: Arc<Decided>,
     raft_service: RaftServer<RaftService>,
     service: ControllerServer<ControllerService>,
@@ -374,6 +377,7 @@ impl Controller {
         };
         let waits_for = Arc::default();
         let controller = Self {
+            network: network.clone(),
             waits_for: Arc::clone(&waits_for),
             identity: Arc::clone(&identity),
             raft: raft.clone(),
@@ -544,8 +548,18 @@ impl Controller {
         let mut leaders = self.leadership.watch();
         let taken =
             leaders.wait_for(|leader| leader.as_ref().is_some_and(|leader| leader.node_id != own.node_id));
-        if tokio::time::timeout(TRANSFER_PATIENCE, taken).await.is_err() {
-            tracing::info!("no other controller took over in time");
+        let address = self.network.address(metrics.membership_config.membership(), *next).unwrap_or_default();
+        let has_ended = async {
+            tokio::time::sleep(SUCCESSOR_CHECK).await;
+            while !refuses(&address, SUCCESSOR_CHECK).await {
+                tokio::time::sleep(SUCCESSOR_CHECK).await;
+            }
+        };
+        tokio::select! {
+            taken = tokio::time::timeout(TRANSFER_PATIENCE, taken) => if taken.is_err() {
+                tracing::info!("no other controller took over in time");
+            },
+            () = has_ended => tracing::info!("the controller that should take over has stopped too"),
         }
     }
 }

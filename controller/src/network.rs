@@ -66,6 +66,12 @@ pub(crate) fn raft_client(dial: &Dial, address: &str) -> Result<RaftClient<Chann
         .max_encoding_message_size(MESSAGE_BYTES_MAX))
 }
 
+/// Whether an address refuses connections, which shows that its process has ended. No answer within the patience shows nothing.
+pub(crate) async fn refuses(address: &str, patience: Duration) -> bool {
+    let dialled = tokio::time::timeout(patience, tokio::net::TcpStream::connect(address)).await;
+    matches!(dialled, Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused)
+}
+
 /// Makes connections to peers.
 #[derive(Clone)]
 pub(crate) struct Network {

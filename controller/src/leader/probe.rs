@@ -4,14 +4,13 @@
 //! refuses connections, its process has ended. If nothing answers, that proves nothing, and the lease or the grace period
 //! continues.
 
-use std::io;
 use std::time::Duration;
 
 use ottla_metadata::image::{BrokerEpoch, BrokerId};
-use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
 use super::Life;
+use crate::network::refuses;
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -28,8 +27,7 @@ pub(super) fn start(
         let lives = lives.clone();
         tokio::spawn(async move {
             for _ in 0..dials_max {
-                let dialled = tokio::time::timeout(DIAL_TIMEOUT, TcpStream::connect(&address)).await;
-                if matches!(dialled, Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused) {
+                if refuses(&address, DIAL_TIMEOUT).await {
                     // The task is gone only when the node stops.
                     drop(lives.send(Life::Refused(id, epoch)).await);
                     break;

@@ -10,17 +10,16 @@
 //! To avoid split votes, the voter with the lowest node id stands first. The others follow a little later if there is still no
 //! leader.
 
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::raft::TransferLeaderRequest;
 use parking_lot::Mutex;
-use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::{QuorumChanges, voters_of};
+use crate::network::refuses;
 use crate::state_machine::StateMachine;
 use crate::types::RaftId;
 
@@ -81,9 +80,7 @@ impl Succession {
         else {
             return;
         };
-        let dialled = tokio::time::timeout(DIAL_MAX, TcpStream::connect(&address)).await;
-        let is_gone = matches!(dialled, Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused);
-        if !is_gone {
+        if !refuses(&address, DIAL_MAX).await {
             return;
         }
         tokio::time::sleep(STAGGER * rank).await;
