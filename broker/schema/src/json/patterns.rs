@@ -17,6 +17,8 @@ use crate::{Budget, SchemaError};
 /// A schema keeps compiled patterns that cost this much together, about a hundred usual ones. Others are
 /// compiled and paid for at each use.
 const MAX_KEPT_STEPS: usize = 1_000_000;
+/// An engine that several threads use keeps up to so many more caches, each with room for every group in every state.
+const FURTHER_CACHES_MAX: usize = 8;
 
 const STEPS_PER_COMPILATION: usize = 6_000;
 const STEPS_PER_STATE: usize = 10;
@@ -111,7 +113,8 @@ impl Patterns {
             return Ok(Arc::clone(compiled));
         }
         let compiled = Arc::new(compile(pattern, 0, budget)?);
-        let steps = compiled.steps;
+        let groups_steps = compiled.cost.states.saturating_mul(compiled.cost.groups);
+        let steps = compiled.steps.saturating_add(groups_steps.saturating_mul(FURTHER_CACHES_MAX));
         let mut kept = kept();
         if steps <= MAX_KEPT_STEPS - kept.steps
             && kept.compiled.insert(pattern.to_owned(), Arc::clone(&compiled)).is_none()
