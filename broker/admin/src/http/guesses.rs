@@ -1,6 +1,7 @@
 //! Slows down callers who guess passwords, without keeping out others who share their address, for example behind a proxy.
 //!
-//! It takes milliseconds to check a password, so only a few are checked at the same time.
+//! It takes milliseconds to check a password, so only a few are checked at the same time. Each address has one login in the queue for
+//! them, however many it sends.
 //!
 //! | a login | waits |
 //! |---|---|
@@ -17,10 +18,11 @@ use std::time::{Duration, Instant};
 use ottla_link::log_limit::LogLimit;
 use ottla_security::entrance::network;
 use ottla_security::failures::Failures;
+use ottla_security::turns::{Asker, Turns};
 use parking_lot::Mutex;
 use ring::hmac;
 use ring::rand::{SecureRandom, SystemRandom};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 
 use super::login::LoginError;
 
@@ -44,6 +46,8 @@ type Source = (IpAddr, u64);
 
 /// See the module.
 pub(super) struct Guesses {
+    /// Only its queues are used, one for each address.
+    addresses: Turns,
     places: Semaphore,
     places_of_guessers: Semaphore,
     by_user: Mutex<Failures<Source>>,
@@ -59,6 +63,7 @@ pub(super) struct Guesses {
 pub(super) struct Turn<'a> {
     _place: SemaphorePermit<'a>,
     _place_of_guessers: Option<SemaphorePermit<'a>>,
+    _first_of_address: OwnedSemaphorePermit,
 }
 
 impl Default for Guesses {
@@ -75,6 +80,7 @@ impl Default for Guesses {
             }
         }
         Self {
+            addresses: Turns::new(PLACES, 1),
             places: Semaphore::new(PLACES),
             places_of_guessers: Semaphore::new(PLACES_OF_GUESSERS),
             by_user: Mutex::default(),
@@ -103,10 +109,16 @@ impl Guesses {
     }
 
     async fn any_turn(&self, address: IpAddr) -> Result<Turn<'_>, LoginError> {
-        let is_guessing = self.by_address.lock().is_guessing(network(address), Instant::now());
         let both = async {
+            let first = self.addresses.first_in_queue(&Asker::stranger(address)).await?;
+            // Only now: the logins that were ahead of this one may have failed.
+            let is_guessing = self.by_address.lock().is_guessing(network(address), Instant::now());
             let of_guessers = if is_guessing { Some(self.places_of_guessers.acquire().await?) } else { None };
-            Ok(Turn { _place: self.places.acquire().await?, _place_of_guessers: of_guessers })
+            Ok(Turn {
+                _place: self.places.acquire().await?,
+                _place_of_guessers: of_guessers,
+                _first_of_address: first,
+            })
         };
         let turn: Result<Result<_, tokio::sync::AcquireError>, _> =
             tokio::time::timeout(TURN_MAX, both).await;
@@ -192,6 +204,23 @@ mod tests {
         assert!(is_soon(&guesses, IpAddr::from([10, 0, 0, 2]), "alice").await);
         drop(turn);
         assert!(is_soon(&guesses, PROXY, "another").await);
+    }
+
+    #[tokio::test]
+    async fn a_burst_of_guesses_from_many_addresses_puts_one_of_each_ahead_of_another_login() {
+        let (guesses, checked) = (Guesses::default(), Mutex::new(0));
+        let guess = async |number: u32| {
+            let (address, user) =
+                (IpAddr::from([10, 1, 0, number.to_le_bytes()[0] % 20]), number.to_string());
+            let _turn = guesses.turn(address, &user).await;
+            tokio::task::yield_now().await;
+            guesses.failed(address, &user);
+            *checked.lock() += 1;
+        };
+        let burst = futures_util::future::join_all((0..2_000).map(guess));
+        let alice = async { guesses.turn(PROXY, "alice").await.map(|_turn| *checked.lock()) };
+        let (_, ahead) = tokio::join!(biased; tokio::task::unconstrained(burst), alice);
+        assert!(matches!(ahead, Ok(..=100)), "{:?}", ahead.ok());
     }
 
     #[test]
