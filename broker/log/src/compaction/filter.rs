@@ -35,6 +35,8 @@ pub(super) struct Filter<'a> {
     /// A batch had to stay although some of its records may have been replaced. Without the tombstones behind it, deleted keys would be
     /// back.
     pub(super) has_kept_replaced: Cell<bool>,
+    /// That was because it could not be rebuilt. Only a pass whose map has the same keys would try again, and notice it.
+    pub(super) has_failed_to_rebuild: Cell<bool>,
 }
 
 /// What is left.
@@ -73,6 +75,12 @@ impl Filter<'_> {
             return Ok((self.emptied(header, is_last), None));
         }
         self.judge_records(header, bytes, is_last).map(|left| (left, None))
+    }
+
+    /// A batch stays as it is, with records that should go.
+    pub(super) fn note_failure_to_rebuild(&self) {
+        self.has_kept_replaced.set(true);
+        self.has_failed_to_rebuild.set(true);
     }
 
     /// A batch of which no record is left.
@@ -195,7 +203,7 @@ impl Filter<'_> {
             Ok(bytes) => Ok(Left::Rebuilt(bytes)),
             // It does not fit its own format any more.
             Err(BuildError::TooLarge) => {
-                self.has_kept_replaced.set(true);
+                self.note_failure_to_rebuild();
                 Ok(Left::Whole)
             }
             Err(error) => Err(error.to_string()),
@@ -246,6 +254,7 @@ mod tests {
                 delete_retention_ms: 1,
                 plain_bytes_max: PLAIN_BYTES_MAX,
                 has_kept_replaced: Cell::default(),
+                has_failed_to_rebuild: Cell::default(),
             };
             let mut builder = BatchBuilder::new(ottla_wire::records::BatchOptions::default());
             builder.add(5, None, Some(b"goes"), &[]).unwrap();
@@ -280,6 +289,7 @@ mod tests {
                 delete_retention_ms: 1,
                 plain_bytes_max,
                 has_kept_replaced: Cell::default(),
+                has_failed_to_rebuild: Cell::default(),
             };
             let mut transactions = Transactions::default();
             let mut judge = |header, bytes| filter.judge(header, bytes, false, &mut transactions).unwrap().0;

@@ -44,6 +44,9 @@ pub struct CompactionReport {
     pub keys: usize,
     /// The map was full before the dirty part was at its end: another pass should follow.
     pub map_was_full: bool,
+    /// A batch could not be rebuilt without its replaced records, so `first_dirty` has not moved. A pass that began further on would not
+    /// know of these records, and would remove the tombstones that delete them.
+    pub is_stuck: bool,
 }
 
 /// A new segment that stands ready, on disk, to take the place of others. Dropped, it leaves nothing.
@@ -105,6 +108,7 @@ fn run(
         delete_retention_ms: plan.config.delete_retention_ms,
         plain_bytes_max: PLAIN_BYTES_MAX,
         has_kept_replaced: Cell::default(),
+        has_failed_to_rebuild: Cell::default(),
     };
     let first = plan.sources.first().map_or(Offset::ZERO, |source| source.base_offset);
     let mut transactions = Transactions::new(first);
@@ -123,7 +127,8 @@ fn run(
         }
     }
     report.keys = map.len();
-    report.first_dirty = mapped_end;
+    report.is_stuck = filter.has_failed_to_rebuild.get();
+    report.first_dirty = if report.is_stuck { plan.first_dirty } else { mapped_end };
     Ok(report)
 }
 
@@ -297,7 +302,7 @@ fn rewrite(
             let written = match left {
                 Left::Whole => out.add(&header, &bytes)?,
                 Left::Rebuilt(rebuilt) if !growth.try_count(bytes.len() as u64, rebuilt.len() as u64) => {
-                    filter.has_kept_replaced.set(true);
+                    filter.note_failure_to_rebuild();
                     out.add(&header, &bytes)?
                 }
                 Left::Rebuilt(bytes) => {
@@ -396,9 +401,10 @@ mod tests {
     use ottla_wire::records::{BatchBuilder, BatchOptions, HEADER_BYTES, TimestampType, set_max_timestamp};
 
     use super::*;
+    use crate::compaction::SwapProgress;
     use crate::{Log, LogConfig};
 
-    /// Two megabytes that repeat at a greater distance than the size of the broker's Snappy blocks. Its first record has no key, so it goes.
+    /// Two megabytes that repeat at a greater distance than the size of the broker's Snappy blocks. Its first record has the key `old`.
     fn well_compressed_batch() -> Vec<u8> {
         const DISTANCE: u16 = 40_000;
         let random = |seed: u16| {
@@ -407,7 +413,7 @@ mod tests {
             hasher.finish().to_le_bytes()[0]
         };
         let mut builder = BatchBuilder::new(BatchOptions::default());
-        builder.add(5, None, None, &[]).unwrap();
+        builder.add(5, Some(b"old"), Some(b"value"), &[]).unwrap();
         builder
             .add(5, Some(b"k"), Some(&(0..DISTANCE).map(random).collect::<Vec<_>>().repeat(50)), &[])
             .unwrap();
@@ -438,18 +444,43 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_that_would_grow_too_much_stays_as_it_is() {
+    fn a_batch_that_would_grow_too_much_stays_and_so_does_the_tombstone_of_its_key() {
         let directory = tempfile::tempdir().unwrap();
-        let config = LogConfig { compacts: true, deletes: false, ..LogConfig::default() };
+        let config = LogConfig {
+            compacts: true,
+            deletes: false,
+            min_cleanable_dirty_ratio: 0.0,
+            ..LogConfig::default()
+        };
         let mut log =
             Log::create(&directory.path().join("t-0"), uuid::Uuid::from_u128(7), config, 0).unwrap();
         let batch = well_compressed_batch();
         log.append_as_leader(&batch, LeaderEpoch(0)).unwrap();
-        log.roll().unwrap();
-        log.update_high_watermark(log.end_offset());
-        let plan = log.compaction().plan(None, 1_000).unwrap().unwrap();
-        let report =
-            compact(&plan, &mut OffsetMap::with_budget(1_000), &mut |_| true, &mut |_| Ok(())).unwrap();
-        assert_eq!(report.bytes_written, batch.len() as u64);
+        let mut first_dirty = None;
+        // Each pass has a new tombstone to look at, and comes long after the delete horizons of the last one.
+        for (day, key) in [(10, b"old"), (20, b"one"), (30, b"two")] {
+            let mut tombstone = BatchBuilder::new(BatchOptions::default());
+            tombstone.add(5, Some(key), None, &[]).unwrap();
+            log.append_as_leader(&tombstone.finish().unwrap(), LeaderEpoch(0)).unwrap();
+            log.roll().unwrap();
+            log.update_high_watermark(log.end_offset());
+            let plan = log.compaction().plan(first_dirty, day * 86_400_000).unwrap().unwrap();
+            let mut swap = |group| {
+                let mut ticket = log.compaction().begin_swap(group)?;
+                loop {
+                    ticket.sync()?;
+                    match log.compaction().continue_swap(ticket)? {
+                        SwapProgress::Sync(next) => ticket = next,
+                        SwapProgress::Done(_) => return Ok(()),
+                    }
+                }
+            };
+            let report =
+                compact(&plan, &mut OffsetMap::with_budget(1_000), &mut |_| true, &mut swap).unwrap();
+            assert!(report.is_stuck && log.size_bytes() < batch.len() as u64 + 1_000);
+            first_dirty = log.compaction().finish(plan, &report);
+        }
+        let data = std::fs::read(log.segments.all()[0].path()).unwrap();
+        assert!(data[batch.len()..].windows(3).any(|bytes| bytes == b"old"), "the deleted key is back");
     }
 }

@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 use ottla_ids::Offset;
 use ottla_link::Clock;
 use ottla_link::control_runtime::on_disk;
+use ottla_link::log_limit::LogLimit;
 use ottla_log::compaction::{
     Cleanable, CleanedGroup, CompactionError, CompactionPlan, CompactionReport, OffsetMap, SwapProgress,
     compact,
@@ -148,6 +149,10 @@ pub(crate) fn start(manager: &Arc<ReplicaManager>, tracker: &TaskTracker, stop: 
     }
 }
 
+/// Why the cleaner gives up a log after a pass with [`CompactionReport::is_stuck`].
+const STUCK: &str =
+    "a batch has a record with too many headers, or would grow too much without its replaced records";
+
 /// Entries of the checkpoint files, by name: a partition is known by name until it is first looked at.
 type ByName = HashMap<(String, i32), Offset>;
 
@@ -248,6 +253,10 @@ impl Cleaner {
                     topic = %partition.topic(), partition = id.index, next = next.0, read = report.bytes_read,
                     written = report.bytes_written, keys = report.keys, "compacted"
                 );
+                // It stays due, and each further pass would end in the same way.
+                if report.is_stuck {
+                    self.give_up(&mut progress, &partition, &STUCK);
+                }
             }
             Ok(None) | Err(CompactionError::Superseded) => return progress.queue(lane).goes_on_after(id),
             Err(CompactionError::Stopped) => return !self.stop.is_cancelled(),
@@ -257,12 +266,7 @@ impl Cleaner {
                 if error.can_be_opened_again() {
                     return false;
                 }
-                tracing::error!(
-                    topic = %partition.topic(), partition = id.index, %error,
-                    "the log cannot be compacted; leaving it alone until the broker restarts"
-                );
-                counters.uncleanable_partitions.add(1);
-                progress.uncleanable.insert(id);
+                self.give_up(&mut progress, &partition, &error);
             }
             Err(CompactionError::Log(error)) => {
                 tracing::warn!(topic = %partition.topic(), partition = id.index, %error, "compaction failed; trying again later");
@@ -272,6 +276,18 @@ impl Cleaner {
         drop(progress);
         self.write_checkpoint(&partition);
         true
+    }
+
+    fn give_up(&self, progress: &mut Progress, partition: &Partition, error: &dyn std::fmt::Display) {
+        static FAILED: LogLimit = LogLimit::of_troubles();
+        if let Some(left_out) = FAILED.line(&partition.id()) {
+            tracing::error!(
+                topic = %partition.topic(), partition = partition.index(), %error, left_out,
+                "the log cannot be compacted; leaving it alone until the broker restarts"
+            );
+        }
+        self.manager.shared().counters.uncleanable_partitions.add(1);
+        progress.uncleanable.insert(partition.id());
     }
 
     fn choose(&self, lane: Lane, names: &Mutex<ByName>) -> Option<(Arc<Partition>, Option<Offset>)> {
@@ -301,9 +317,7 @@ impl Cleaner {
                 Some(Ok(cleanable)) if cleanable.is_due => cleanable,
                 Some(Err(error)) if error.is_passing() => continue,
                 Some(Err(error)) => {
-                    tracing::error!(topic = %partition.topic(), partition = id.index, %error, "the log cannot be compacted");
-                    self.manager.shared().counters.uncleanable_partitions.add(1);
-                    progress.uncleanable.insert(id);
+                    self.give_up(&mut progress, &partition, &error);
                     continue;
                 }
                 _ => continue,
