@@ -53,6 +53,8 @@ pub(super) struct Patterns(Mutex<Kept>);
 struct Kept {
     compiled: HashMap<String, Arc<Compiled>>,
     steps: usize,
+    /// What their further caches weigh. This does not decide whether a pattern is kept: compiling it for each value costs far more.
+    caches_steps: usize,
 }
 
 #[derive(Debug)]
@@ -103,7 +105,8 @@ impl Patterns {
 
     /// The steps that the compiled patterns weigh. This grows as the schema is used.
     pub(super) fn kept_steps(&self) -> usize {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).steps
+        let kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        kept.steps + kept.caches_steps
     }
 
     fn compiled(&self, pattern: &str, budget: &mut Budget) -> Result<Arc<Compiled>, SchemaError> {
@@ -113,13 +116,13 @@ impl Patterns {
             return Ok(Arc::clone(compiled));
         }
         let compiled = Arc::new(compile(pattern, 0, budget)?);
-        let groups_steps = compiled.cost.states.saturating_mul(compiled.cost.groups);
-        let steps = compiled.steps.saturating_add(groups_steps.saturating_mul(FURTHER_CACHES_MAX));
+        let steps = compiled.steps;
         let mut kept = kept();
         if steps <= MAX_KEPT_STEPS - kept.steps
             && kept.compiled.insert(pattern.to_owned(), Arc::clone(&compiled)).is_none()
         {
             kept.steps += steps;
+            kept.caches_steps += compiled.cost.states * compiled.cost.groups * FURTHER_CACHES_MAX;
         }
         Ok(compiled)
     }
