@@ -31,7 +31,8 @@ const ROOM_KEPT: usize = 64;
 /// The memory of all kinds together (`ottla.coordinators.memory.bytes`).
 ///
 /// Its last quarter is for users that have little of the kind that they ask for. So a user with many offsets can still join its groups
-/// after somebody else has filled the rest.
+/// after somebody else has filled the rest. A user can have that little even beyond the limit, which a broker exceeds when it loads the
+/// entries of one that has failed.
 #[derive(Debug)]
 pub struct CoordinatorsMemory {
     max_bytes: usize,
@@ -57,7 +58,8 @@ impl CoordinatorsMemory {
     /// What a user may need more of a kind of which it has `own_bytes`.
     fn left(&self, own_bytes: usize) -> usize {
         let (needed_bytes, max_bytes) = self.needed_and_max();
-        room(max_bytes.saturating_sub(needed_bytes), max_bytes / RESERVE, own_bytes)
+        let reserve_bytes = max_bytes / RESERVE;
+        room(max_bytes.saturating_sub(needed_bytes).max(reserve_bytes), reserve_bytes, own_bytes)
     }
 }
 
@@ -353,6 +355,15 @@ mod tests {
         assert!(kinds[0].left(Some(&Asker::named("carol"))) > 8 << 20);
         drop(kinds);
         assert_eq!(whole.needed_and_max(), (0, MAX));
+    }
+
+    #[test]
+    fn groups_can_be_joined_after_more_offsets_were_loaded_than_the_whole_allows() {
+        let whole = CoordinatorsMemory::new(256 << 20);
+        let mut offsets = ShardMemory::new(&whole.part("offsets", 1 << 30));
+        offsets.note(needs("loaded", 400 << 20), None);
+        let members = ShardMemory::new(&whole.part("members", 256 << 20));
+        assert_eq!(members.left(Some(&Asker::named("bob"))), 4 << 20);
     }
 
     #[test]
