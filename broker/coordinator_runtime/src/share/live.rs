@@ -26,6 +26,9 @@ const RANGE_BYTES: usize = 192;
 const RANGES_INCLUDED: usize = 8;
 /// Ranges of one share-partition. Each fetch and each acknowledgement looks at all of them.
 const RANGES_MAX: usize = 40_000;
+/// One acknowledgement can take a partition from there up to so many. A member gets whole batches, and a compacted one can have a gap
+/// behind each record.
+const RANGES_AT_ONCE_MAX: usize = 250_000;
 /// With so many, members get no new records. The rest is for the acknowledgements of the records that they have.
 const RANGES_FOR_NEW_RECORDS_MAX: usize = 30_000;
 
@@ -81,7 +84,8 @@ impl RangesMemory {
 
     /// Whether acknowledgements may change the number of ranges like this.
     pub(super) fn may_grow(&self, before: usize, after: usize) -> bool {
-        after <= RANGES_MAX.max(before) && self.has_room_for(after)
+        let ranges_max = if before < RANGES_MAX { RANGES_AT_ONCE_MAX } else { before };
+        after <= ranges_max && self.has_room_for(after)
     }
 
     /// Whether members may get new records, which need another range.
@@ -235,7 +239,8 @@ mod tests {
     #[test]
     fn a_share_partition_has_only_so_many_ranges_however_much_memory_is_left() {
         let memory = RangesMemory::take(&ClientMemory::new("tests", usize::MAX), None, "g").unwrap();
-        assert!(memory.may_grow(1, RANGES_MAX) && !memory.may_grow(1, RANGES_MAX + 1));
+        assert!(memory.may_grow(1, RANGES_AT_ONCE_MAX) && !memory.may_grow(1, RANGES_AT_ONCE_MAX + 1));
+        assert!(!memory.may_grow(RANGES_MAX, RANGES_MAX + 1));
         assert!(memory.may_grow(2 * RANGES_MAX, 2 * RANGES_MAX), "a loaded state can have more");
         assert!(memory.may_add_to(1) && !memory.may_add_to(RANGES_FOR_NEW_RECORDS_MAX));
     }
