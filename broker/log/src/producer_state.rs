@@ -90,6 +90,8 @@ pub struct ProducerState {
     open: BTreeMap<Offset, i64>,
     /// Ended transactions whose marker is not committed yet: first offset to the marker's.
     unreplicated: BTreeMap<Offset, Offset>,
+    /// It has forgotten producers that its snapshot and the batches after it may still have.
+    has_forgotten: bool,
 }
 
 impl Default for ProducerState {
@@ -110,6 +112,7 @@ impl ProducerState {
             remembered: Remembered::new(limit),
             open: BTreeMap::new(),
             unreplicated: BTreeMap::new(),
+            has_forgotten: false,
         }
     }
 
@@ -260,6 +263,7 @@ impl ProducerState {
         let mut offsets: Vec<Offset> = idle.map(|producer| producer.last_offset).collect();
         let surplus = offsets.len().saturating_sub(producers_max - producers_max / 4);
         if let Some(last) = surplus.checked_sub(1) {
+            self.has_forgotten = true;
             let forgotten_until = *offsets.select_nth_unstable(last).1;
             self.producers.retain(|_, producer| {
                 producer.transaction_start.is_some() || producer.last_offset > forgotten_until
@@ -320,13 +324,20 @@ impl ProducerState {
     /// Forgets producers that have been silent for so long and have no open transaction. To be called regularly. What was read at a
     /// start counts as written then: nobody knows how long ago it was.
     pub fn expire(&mut self, now_ms: i64, silence_ms_max: i64) {
+        let before = self.producers.len();
         self.producers.retain(|_, producer| {
             // If the clock was set back, the time begins anew.
             producer.silent_since_ms = producer.silent_since_ms.min(now_ms);
             producer.transaction_start.is_some() || now_ms - producer.silent_since_ms <= silence_ms_max
         });
+        self.has_forgotten |= self.producers.len() < before;
         self.producers.shrink_to_fit();
         self.count();
+    }
+
+    /// Whether reading the log again would bring back producers.
+    pub(crate) fn has_forgotten(&self) -> bool {
+        self.has_forgotten
     }
 
     /// Keeps no more memory than what is known takes.

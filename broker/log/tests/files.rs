@@ -38,14 +38,14 @@ fn a_stop_after_a_few_batches_writes_no_file_and_the_start_knows_all_the_same() 
     let has_snapshot = || file("00000000000000000003.snapshot").exists();
     let mut log = create(directory.path(), LogConfig::default());
     log.append_as_leader(&common::transactional(9, 0, b"k", b"v"), LeaderEpoch(0)).unwrap();
-    log.append_as_leader(&plain(1, 4_000_000_000_000), LeaderEpoch(0)).unwrap();
+    log.append_as_leader(&plain(1, 1_000_000), LeaderEpoch(0)).unwrap();
     log.append_as_leader(&plain(1, 5), LeaderEpoch(0)).unwrap();
     let newest = |log: &Log| log.segments().summaries(i64::MAX).map(|segment| segment.newest_ms).max();
     log.close().unwrap();
     assert!(!has_snapshot());
     assert_eq!(std::fs::metadata(file("00000000000000000000.timeindex")).unwrap().len(), 0);
     let mut log = open(directory.path(), LogConfig::default(), true);
-    assert_eq!((log.last_stable_offset(Offset(3)), newest(&log)), (Offset(0), Some(4_000_000_000_000)));
+    assert_eq!((log.last_stable_offset(Offset(3)), newest(&log)), (Offset(0), Some(1_000_000)));
 
     // Now only a snapshot can tell of the open transaction.
     log.update_high_watermark(Offset(3));
@@ -55,6 +55,20 @@ fn a_stop_after_a_few_batches_writes_no_file_and_the_start_knows_all_the_same() 
     let options = OpenOptions { log_start_offset: Offset(1), clean_shutdown: true, ..OpenOptions::default() };
     let (log, _) = Log::open(&path(directory.path()), LogConfig::default(), options).unwrap();
     assert_eq!(log.last_stable_offset(Offset(3)), Offset(1));
+}
+
+#[test]
+fn a_producer_that_has_expired_stays_away_after_a_stop() {
+    let directory = tempfile::tempdir().unwrap();
+    let config = LogConfig { producer_id_expiration_ms: 1_000, retention_ms: -1, ..LogConfig::default() };
+    let mut log = create(directory.path(), config.clone());
+    log.append_as_leader(&common::idempotent(9, 0), LeaderEpoch(0)).unwrap();
+    for now_ms in [10_000, 20_000] {
+        log.delete_old_segments(now_ms, Offset(0)).unwrap();
+    }
+    assert!(log.producers().is_empty());
+    log.close().unwrap();
+    assert!(open(directory.path(), config, true).producers().is_empty());
 }
 
 #[test]

@@ -38,7 +38,7 @@ impl Closing<'_> {
         health.check(segments.directory())?;
         if !segments.is_tiny() {
             // With tens of thousands of quiet logs, these two files would take most of the time of a stop.
-            if !snapshots.has_short_tail(segments) {
+            if producers.has_forgotten() || !snapshots.has_short_tail(segments) {
                 if snapshots.offsets().last() != Some(&segments.end_offset()) {
                     snapshots.take(producers, segments, flushes, config)?;
                 }
