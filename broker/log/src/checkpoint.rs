@@ -40,10 +40,15 @@ pub(crate) fn read_lines(path: &Path) -> Result<Vec<String>, LogError> {
 
 /// Replaces a checkpoint.
 pub(crate) fn write_lines(path: &Path, lines: &[String], durability: Durability) -> Result<(), LogError> {
+    fs::replace(path, text_of(lines).as_bytes(), durability)
+}
+
+/// The content of a checkpoint with these lines.
+pub(crate) fn text_of(lines: &[String]) -> String {
     let mut text = format!("0\n{}\n", lines.len());
     for line in lines {
         // Writing to a string cannot fail.
         let _ = writeln!(text, "{line}");
     }
-    fs::replace(path, text.as_bytes(), durability)
+    text
 }

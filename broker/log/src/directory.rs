@@ -306,8 +306,16 @@ pub(crate) fn topic_id_path(path: &Path) -> PathBuf {
 
 /// Says in a partition's directory what topic it is of. Durable with the log's first flush.
 pub fn write_topic_id(path: &Path, id: Uuid) -> Result<(), LogError> {
-    let text = format!("version: 0\ntopic_id: {}\n", encode_id(id));
-    fs::replace(&topic_id_path(path), text.as_bytes(), Durability::Unsynced)
+    fs::replace(&topic_id_path(path), topic_id_text(id).as_bytes(), Durability::Unsynced)
+}
+
+/// The same in a directory that was just created.
+pub(crate) fn write_first_topic_id(path: &Path, id: Uuid) -> Result<(), LogError> {
+    fs::write_new(&topic_id_path(path), topic_id_text(id).as_bytes())
+}
+
+fn topic_id_text(id: Uuid) -> String {
+    format!("version: 0\ntopic_id: {}\n", encode_id(id))
 }
 
 /// Reads the marker of a clean stop; gives the broker epoch in it.

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use ottla_files::Durability;
 use ottla_ids::{LeaderEpoch, Offset};
 
-use crate::checkpoint::{read_lines, write_lines};
+use crate::checkpoint::{read_lines, text_of, write_lines};
 use crate::error::LogError;
 use crate::flush::Changes;
+use crate::fs;
 
 pub(crate) const FILE: &str = "leader-epoch-checkpoint";
 /// The file has something else than the first of the entries.
@@ -68,7 +69,11 @@ impl EpochCache {
 
     /// To be called when the log is no longer tiny.
     pub(crate) fn write_if_put_off(&mut self) -> Result<(), LogError> {
-        if std::mem::take(&mut self.is_put_off) && !self.entries.is_empty() { self.write() } else { Ok(()) }
+        if self.is_put_off && !self.entries.is_empty() {
+            return self.write();
+        }
+        self.is_put_off = false;
+        Ok(())
     }
 
     /// To be called for a clean stop.
@@ -246,10 +251,15 @@ impl EpochCache {
 
     fn write_as(&mut self, durability: Durability) -> Result<(), LogError> {
         self.changes.add();
+        let is_new = self.is_put_off && durability == Durability::Unsynced;
         (self.in_file, self.is_put_off, self.has_old_start) = (OTHER, false, false);
         let lines: Vec<String> =
             self.entries.iter().map(|(epoch, start)| format!("{epoch} {start}")).collect();
-        write_lines(&self.path(), &lines, durability)?;
+        if is_new {
+            fs::write_new(&self.path(), text_of(&lines).as_bytes())?;
+        } else {
+            write_lines(&self.path(), &lines, durability)?;
+        }
         self.in_file = self.entries.len();
         Ok(())
     }

@@ -124,6 +124,12 @@ pub(crate) fn sync_file_system(directory: &File, path: &Path) -> Result<(), LogE
     synced.map_err(LogError::io("cannot sync the file system of", path))
 }
 
+/// Writes a small file that is not there yet, without a sync. A crash can leave it empty, as a power failure can after an unsynced
+/// [`replace`]. It saves the rename, which takes as long as creating the file, and each new partition has two such files.
+pub(crate) fn write_new(path: &Path, content: &[u8]) -> Result<(), LogError> {
+    write_at(&open(path)?, path, content, 0)
+}
+
 /// Replaces a file whole: afterwards it has the old content or the new, whatever happens in between.
 pub(crate) fn replace(path: &Path, content: &[u8], durability: Durability) -> Result<(), LogError> {
     #[cfg(test)]

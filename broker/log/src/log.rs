@@ -80,7 +80,7 @@ impl Log {
     }
 
     fn begin_in(path: &Path, topic_id: Uuid, config: Arc<LogConfig>) -> Result<Self, LogError> {
-        directory::write_topic_id(path, topic_id)?;
+        directory::write_first_topic_id(path, topic_id)?;
         let path = Arc::from(path);
         let segment = Segment::create_first(&path)?;
         let epochs = EpochCache::put_off(&path);
