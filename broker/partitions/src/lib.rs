@@ -57,6 +57,7 @@ pub use partition::transactions::{
     ActiveProducer, EndMarker, RefusedMarker, TransactionCheck, Transactions, is_transactional,
 };
 pub use partition::view::PartitionView;
+pub use partition::writer::{LastWriter, Writer};
 pub use recovery::Recovery;
 pub use rules::{ClientRequest, ProduceRefusal};
 pub use sessions::{FetchAnswer, FetchRequest, FetchSessions, Permits};

@@ -39,6 +39,8 @@ pub(crate) const FAILING_PARTITIONS_MAX: usize = 1_000;
 const PASS_MAX: Duration = Duration::from_millis(50);
 /// Most fetches have fewer partitions with news, and never read the clock.
 const LOOKS_PER_CLOCK_READ: usize = 256;
+/// With no more partitions that have news, each gets room within two answers, and their order does not matter.
+const UNORDERED_PARTITIONS_MAX: usize = 16;
 /// Nothing wakes a fetch when its quota allows the next download, so it looks again after this time.
 const THROTTLED_PAUSE: Duration = Duration::from_millis(500);
 
@@ -381,6 +383,11 @@ fn look(
     shell.interest.take_marked(&mut marked);
     for slot in marked {
         inner.session.mark_ready(slot);
+    }
+    // A user can write more than a follower copies, to tens of thousands of partitions. Others must not wait for all of these.
+    if request.replica.is_some() && !is_full && inner.session.active_count() > UNORDERED_PARTITIONS_MAX {
+        let Inner { session, partitions, .. } = &mut *inner;
+        session.take_turns(|slot| partitions.get(&slot).map(|partition| partition.last_writer.get()));
     }
     let mut pass = Pass { found: Vec::new(), bytes: 0, is_urgent: false, is_throttled: false };
     let mut without_room = Vec::new();

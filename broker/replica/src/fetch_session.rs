@@ -6,6 +6,7 @@
 //! which sessions to keep. The caller chooses the session ids: random ones in the broker, fixed ones in tests.
 
 use std::collections::{HashMap, VecDeque};
+use std::hash::Hash;
 use std::sync::Arc;
 
 use ottla_ids::{LeaderEpoch, Offset};
@@ -218,6 +219,23 @@ impl Session {
         {
             slot.is_active = true;
             self.active.push_back(at);
+        }
+        self.check();
+    }
+
+    /// Orders the partitions to look at so that their owners take turns: the first of each owner, then the second of each, and so on. In
+    /// each of these rounds they keep their order, so an owner that got no room in one answer is ahead in the next.
+    pub fn take_turns<Owner: Eq + Hash>(&mut self, owner_of: impl Fn(u32) -> Owner) {
+        let mut counts: HashMap<Owner, u32> = HashMap::new();
+        let with_round = |at: &u32| {
+            let count = counts.entry(owner_of(*at)).or_default();
+            *count += 1;
+            (*count, *at)
+        };
+        let mut rounds: Vec<(u32, u32)> = self.active.iter().map(with_round).collect();
+        if counts.len() > 1 {
+            rounds.sort_by_key(|(round, _)| *round);
+            self.active = rounds.into_iter().map(|(_, at)| at).collect();
         }
         self.check();
     }
@@ -551,6 +569,21 @@ mod tests {
             }
         }
         included
+    }
+
+    #[test]
+    fn owners_take_turns_also_if_an_answer_has_room_for_fewer_partitions_than_there_are_owners() {
+        let mut session = session(100);
+        let mut served = Vec::new();
+        for _ in 0..3 {
+            session.take_turns(|at| at.saturating_sub(96));
+            for _ in 0..2 {
+                let slot = session.take_active().unwrap();
+                session.told(slot, &answer(5, 100));
+                served.push(slot);
+            }
+        }
+        assert_eq!(served, [0, 97, 98, 99, 1, 97]);
     }
 
     #[test]

@@ -23,6 +23,7 @@
 //! | `refused_batches` | batches that producers have to send again before the next ones |
 //! | `view` | the state for describe requests and metrics |
 //! | `traffic` | what was written and read |
+//! | `writer` | who has written last, for the turns in the followers' fetches |
 
 mod delete_records;
 pub(crate) mod flush;
@@ -39,6 +40,7 @@ pub(crate) mod traffic;
 pub(crate) mod transactions;
 pub(crate) mod view;
 mod waiting;
+pub(crate) mod writer;
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -196,6 +198,8 @@ pub struct Partition {
     deleted: AtomicBool,
     /// What went in and out.
     pub traffic: Arc<PartitionTraffic>,
+    /// Whose turns it uses in the followers' fetches.
+    pub last_writer: writer::LastWriter,
     /// Wall clock of the last sync by `flush.ms`; `i64::MIN`: it was not looked at yet.
     flushed_ms: AtomicI64,
     /// What the store had of it when this cluster took the place of a lost one.
@@ -254,6 +258,7 @@ impl Partition {
         };
         Self {
             id,
+            last_writer: writer::LastWriter::new(&topic),
             topic,
             rules: ArcSwap::new(rules),
             leads: AtomicBool::new(false),

@@ -607,3 +607,21 @@ async fn a_follower_gets_small_batches_beside_one_that_exceeds_its_limits() {
         assert_eq!(indexes(&answer), [(0, true), (1, false), (2, false), (3, gets_small)]);
     }
 }
+
+#[tokio::test]
+async fn a_follower_that_is_behind_with_one_users_partitions_copies_anothers_at_once() {
+    let node = node(&[1]);
+    node.manager.apply_image(&image(1, 100, 1, (5, 0), &[1]), None);
+    let replica = Some(FetchingReplica { broker_id: BrokerId(2), broker_epoch: BrokerEpoch(20) });
+    let fetch =
+        |request| node.sessions.fetch(&node.manager, FetchRequest { replica, bytes_max: 300, ..request });
+    let all: Vec<_> = (0..100).map(|index| (index, 0)).collect();
+    let id = fetch(request((0, 0), &all)).await.session_id;
+    for index in 0..100 {
+        let user = ottla_security::asker::Asker::named(if index == 99 { "bob" } else { "eve" });
+        node.partition(index).last_writer.set(crate::Writer::of(&user));
+        node.produce(index);
+    }
+    let answered = indexes(&fetch(request((id, 1), &[])).await);
+    assert!(answered.len() < 10 && answered.contains(&(99, true)), "{answered:?}");
+}
