@@ -10,8 +10,9 @@ use ottla_api::quotas::WriteCharge;
 use ottla_coordinator_runtime::schemas::Patience;
 use ottla_metadata::internal_topics::is_internal;
 use ottla_partitions::{
-    AppendedRecords, ClientAppend, ClientRequest, Partition, PartitionId, ProduceRefusal,
+    AppendedRecords, ClientAppend, ClientRequest, Partition, PartitionId, ProduceRefusal, Writer,
 };
+use ottla_security::asker::Asker;
 use ottla_wire::encode::Records;
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::messages::produce_request::TopicData;
@@ -38,6 +39,15 @@ const UNFINISHED_CHECK_BYTES: u64 = CHECKED_QUICKLY_BYTES_MAX / 2;
 const OVER_QUOTA: &str = "the client is far above its producer_byte_rate quota";
 const GROWN_TOO_MUCH: &str =
     "the client's batches have grown too much with the topic's compression.type; it has to wait";
+
+/// Refuses records whose transaction the coordinator has not confirmed. If the producer will send them again, its next batch must not
+/// overtake them: a partition that does not know a producer takes any sequence as its first.
+fn unverified(replica: &Partition, records: &[u8], code: ErrorCode) -> ProduceRefusal {
+    if matches!(code, ErrorCode::NotEnoughReplicas | ErrorCode::ConcurrentTransactions) {
+        drop(replica.as_leader().refuse_for_now(records, ""));
+    }
+    ProduceRefusal::from(code)
+}
 
 /// Records that wait for a turn.
 pub(super) struct Deferred {
@@ -81,6 +91,7 @@ pub(super) struct Append {
     is_admin: bool,
     /// The client is far above its quota, so all its records are refused.
     is_overdrawn: bool,
+    writer: Writer,
     version: i16,
     verified: Verified,
     growth: Growth,
@@ -108,6 +119,7 @@ impl Append {
             access,
             is_admin,
             is_overdrawn,
+            writer: Writer::of(&Asker::from(call)),
             version: call.version,
             verified,
             growth: Growth::new(request.acks),
@@ -178,6 +190,7 @@ impl Append {
         if self.is_overdrawn {
             return self.refused(index, replica.as_leader().refuse_for_now(&records, OVER_QUOTA));
         }
+        replica.last_writer.set(self.writer);
         self.growth.watch(replica, &self.context.quotas, call);
         if self.growth.must_refuse(replica) {
             return self.refused(index, replica.as_leader().refuse_for_now(&records, GROWN_TOO_MUCH));
@@ -190,7 +203,7 @@ impl Append {
         let length = records.len();
         let request = match self.request(place) {
             Ok(request) => request,
-            Err(code) => return self.refused(index, ProduceRefusal::from(code)),
+            Err(code) => return self.refused(index, unverified(replica, &records, code)),
         };
         match append_quickly(&self.context, replica, records, &request) {
             ClientAppend::Over(appended) => self.appended(place, replica, length, appended),
@@ -250,7 +263,7 @@ impl Append {
         }
         let request = match self.request(*place) {
             Ok(request) => request,
-            Err(code) => return self.refused(replica.index(), ProduceRefusal::from(code)),
+            Err(code) => return self.refused(replica.index(), unverified(replica, records, code)),
         };
         let appended = append_slowly(&self.context, replica, records.clone(), &request, patience);
         self.appended(*place, replica, records.len(), appended)
