@@ -69,6 +69,11 @@ impl Asker {
         Self { address: self.address.map(network), ..self }
     }
 
+    /// The same address, which takes its turns among those of this user.
+    pub(crate) fn among(self, user: Arc<str>) -> Self {
+        Self { user: Some(user), ..self }
+    }
+
     /// Its user at all addresses. `None`: it has not signed in, so it can be anybody.
     pub fn everywhere(&self) -> Option<Self> {
         self.user.clone().map(Self::named)

@@ -52,6 +52,7 @@ use super::recipient::Recipient;
 use super::sasl::server::{Authenticator, Session, Step};
 use super::{SecurityError, authority, handshakes, lasting, tls};
 use crate::entrance::Port;
+use crate::regulars::Regulars;
 use crate::{Memory, Unread, Visitor};
 
 /// What both sides must speak.
@@ -408,6 +409,7 @@ pub struct GrpcStream {
 
 impl GrpcStream {
     fn new(inner: Box<dyn PeerStream>, begun: &'static [u8], caller: GrpcCaller) -> Self {
+        Regulars::of_process().note(&caller.principal, caller.address.ip());
         Self { inner, begun, unnamed: None, caller }
     }
 }

@@ -11,7 +11,8 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use crate::entrance::Port;
-use crate::turns::{Asker, Turns};
+use crate::regulars::Regulars;
+use crate::turns::Turns;
 use crate::{Entrance, Visitor};
 
 /// Connections whose handshake is done and that their server has not taken yet.
@@ -49,7 +50,7 @@ pub async fn accept<T, Handshake>(
         let leave = CancellationToken::new();
         let Some(guest) = Entrance::of_process().enter(address.ip(), port, leave) else { continue };
         let (sender, handshake) = (sender.clone(), handshake(Visitor::new(socket, guest, port), address));
-        let (turns, asker) = (Arc::clone(&turns), Asker::stranger(address.ip()));
+        let (turns, asker) = (Arc::clone(&turns), Regulars::of_process().asker(address.ip()));
         tokio::spawn(async move {
             match tokio::time::timeout(HANDSHAKE_TIMEOUT, turns.step_by_step(&asker, handshake)).await {
                 // Nobody takes it any more when the server has ended.

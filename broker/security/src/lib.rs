@@ -19,6 +19,7 @@
 //! | `entrance`, `visitor`, `memory`, `recipient`, `unread`, `fetch_budgets` | how many connections there can be, and how much those of strangers can use |
 //! | `handshakes` | accepts connections to the gRPC and HTTP ports |
 //! | [`turns`] | lets clients take turns with expensive work |
+//! | [`regulars`] | remembers where users sign in from, so that a flood of strangers does not keep them out |
 //! | `failures` | slows down callers who guess passwords |
 //! | `login` | connections of all other clients |
 //! | `grpc` | TLS and SASL on the gRPC listener |
@@ -60,6 +61,7 @@ pub mod properties;
 pub mod protocol;
 pub mod publish;
 pub mod recipient;
+pub mod regulars;
 pub mod sasl;
 mod small_file;
 pub mod tls;

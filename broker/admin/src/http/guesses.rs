@@ -1,7 +1,7 @@
 //! Slows down callers who guess passwords, without keeping out others who share their address, for example behind a proxy.
 //!
 //! It takes milliseconds to check a password, so only a few are checked at the same time. Each address has one login in the queue for
-//! them, however many it sends.
+//! them, however many it sends. Addresses from which nobody has signed in yet have two together.
 //!
 //! | a login | waits |
 //! |---|---|
@@ -18,7 +18,8 @@ use std::time::{Duration, Instant};
 use ottla_link::log_limit::LogLimit;
 use ottla_security::entrance::network;
 use ottla_security::failures::Failures;
-use ottla_security::turns::{Asker, Turns};
+use ottla_security::regulars::Regulars;
+use ottla_security::turns::Turns;
 use parking_lot::Mutex;
 use ring::hmac;
 use ring::rand::{SecureRandom, SystemRandom};
@@ -110,10 +111,12 @@ impl Guesses {
 
     async fn any_turn(&self, address: IpAddr) -> Result<Turn<'_>, LoginError> {
         let both = async {
-            let first = self.addresses.first_in_queue(&Asker::stranger(address)).await?;
+            let asker = Regulars::of_process().asker(address);
+            let first = self.addresses.first_in_queue(&asker).await?;
             // Only now: the logins that were ahead of this one may have failed.
             let is_guessing = self.by_address.lock().is_guessing(network(address), Instant::now());
             let of_guessers = if is_guessing { Some(self.places_of_guessers.acquire().await?) } else { None };
+            let _first_of_user = self.addresses.first_of_user(&asker).await?;
             Ok(Turn {
                 _place: self.places.acquire().await?,
                 _place_of_guessers: of_guessers,

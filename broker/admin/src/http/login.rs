@@ -22,6 +22,7 @@ use ottla_api::identity::Identity;
 use ottla_link::Clock;
 use ottla_link::control_runtime::aside;
 use ottla_link::log_limit::{LogLimit, cut};
+use ottla_security::regulars::Regulars;
 use ottla_security::sasl::{Mechanism, SaslSettings};
 use ottla_security::{NodeSecurity, Principal};
 use tokio::time::Instant;
@@ -62,6 +63,7 @@ impl Caller {
     fn known(principal: Principal, address: SocketAddr, lifetime_ms: Option<i64>) -> Self {
         let lifetime = lifetime_ms.map(|ms| Duration::from_millis(u64::try_from(ms).unwrap_or(0)));
         let ends_at = lifetime.and_then(|lifetime| Instant::now().checked_add(lifetime));
+        Regulars::of_process().note(&principal, address.ip());
         Self { principal, address, is_known: true, ends_at }
     }
 }

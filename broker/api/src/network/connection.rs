@@ -20,6 +20,7 @@ use ottla_security::holdings::Holding;
 use ottla_security::memory::{Memory, STALL_BYTES, STALL_LOOK};
 use ottla_security::principal_mapping::CertifiedClient;
 use ottla_security::recipient::Recipient;
+use ottla_security::regulars::Regulars;
 use ottla_security::turns::{Asker, Turns};
 use ottla_security::{ListenerSecurity, Principal};
 use ottla_wire::api::ApiKey;
@@ -134,6 +135,7 @@ pub(crate) async fn serve(
     let mut client = Client::new(peer, Arc::clone(&context.listener));
     let certificate_ends_at_ms = certified.as_ref().map(|certified| certified.ends_at_ms);
     client.principal = Arc::new(certified.map_or_else(Principal::anonymous, |certified| certified.principal));
+    Regulars::of_process().note(&client.principal, peer.ip());
     let authentication = Authentication::new(&context.security, peer.ip(), certificate_ends_at_ms);
     let recipient = Arc::new(Recipient::new(context.memory, &client.principal, peer.ip(), stopping.clone()));
     let reader = match authentication.frame_bytes_max() {
@@ -194,7 +196,8 @@ async fn open(
     let Some(config) = security.tls() else {
         return Ok((Stream::Plain(socket), None));
     };
-    let (asker, handshake) = (Asker::stranger(address), TlsAcceptor::from(config).accept(socket));
+    let (asker, handshake) =
+        (Regulars::of_process().asker(address), TlsAcceptor::from(config).accept(socket));
     let accepted = timeout(TLS_HANDSHAKE_MAX, TURNS.step_by_step(&asker, handshake)).await;
     let stream = match accepted {
         Ok(Ok(stream)) => stream,
@@ -450,6 +453,7 @@ impl Connection {
             Admitted::Known(response, principal) => {
                 self.has_asked = true;
                 self.guest.settle();
+                Regulars::of_process().note(&principal, self.address);
                 let close = self.guest.leave().clone();
                 self.recipient =
                     Arc::new(Recipient::new(self.context.memory, &principal, self.address, close));
