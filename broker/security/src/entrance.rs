@@ -29,6 +29,10 @@ const SHARE: usize = 2;
 const MANY: usize = 8;
 /// This part of all connections is kept for other nodes of the cluster.
 const NODES_SHARE: usize = 10;
+/// Connections that were sent away hold their files until their tasks notice. With this part of the limit, nobody else is let in.
+const LEAVING_SHARE: usize = 4;
+/// But so many may always be leaving.
+const LEAVING_FREE: usize = 256;
 /// Room there is where the system does not limit open files.
 const UNLIMITED: usize = 1_000_000;
 
@@ -59,7 +63,10 @@ struct New {
 
 #[derive(Debug, Default)]
 struct State {
+    /// Without those that were sent away.
     open: usize,
+    /// With them.
+    files: usize,
     came: u64,
     new: BTreeMap<Place, New>,
     new_of: HashMap<IpAddr, BTreeSet<Place>>,
@@ -133,6 +140,10 @@ impl Entrance {
         let new_max = NEW_MAX.min(max / 2).max(1);
         let room = if port == Port::Nodes { max } else { max - max / NODES_SHARE };
         let mut state = self.state.lock();
+        if state.files - state.open >= (max / LEAVING_SHARE).max(LEAVING_FREE) {
+            drop(state);
+            return self.refuse(address, max);
+        }
         let own_first = state.new_of.get(&address).filter(|own| own.len() >= (new_max / SHARE).max(1));
         if let Some(place) = own_first.and_then(|own| own.first().copied()) {
             self.send_away(&mut state, place);
@@ -141,20 +152,25 @@ impl Entrance {
         }
         if state.open >= room && !self.make_room(&mut state, address, new_max) {
             drop(state);
-            self.refused.add(1);
-            static REFUSED: LogLimit = LogLimit::of_events();
-            if let Some(left_out) = REFUSED.line(&()) {
-                tracing::warn!(max, %address, left_out, "refused a connection because there are too many (ottla.connections.max)");
-            }
-            return None;
+            return self.refuse(address, max);
         }
         state.open += 1;
+        state.files += 1;
         state.came += 1;
         let number = state.came;
         let place = (Stage::Silent, number);
         state.new.insert(place, New { address, leave: leave.clone() });
         state.new_of.entry(address).or_default().insert(place);
         Some(Guest { entrance: Arc::clone(self), address, number, stage: Some(Stage::Silent), leave })
+    }
+
+    fn refuse(&self, address: IpAddr, max: usize) -> Option<Guest> {
+        self.refused.add(1);
+        static REFUSED: LogLimit = LogLimit::of_events();
+        if let Some(left_out) = REFUSED.line(&()) {
+            tracing::warn!(max, %address, left_out, "refused a connection because there are too many (ottla.connections.max)");
+        }
+        None
     }
 
     /// Sends somebody away for another; `false`: nobody has to go.
@@ -276,6 +292,7 @@ impl Drop for Guest {
                 was_there
             }
         };
+        state.files -= 1;
         // Who was sent away made room then.
         if was_there {
             state.open -= 1;
@@ -296,6 +313,18 @@ mod tests {
         guest.speaks();
         guest.settle();
         guest
+    }
+
+    #[test]
+    fn connections_that_are_slow_to_leave_cannot_use_up_the_files() {
+        let entrance = Entrance::new(2_000);
+        let enter = |number: u32| {
+            entrance.enter(IpAddr::from(number.to_be_bytes()), Port::Nodes, CancellationToken::new())
+        };
+        let mut guests: Vec<Guest> = (0..5_000).filter_map(enter).collect();
+        assert_eq!(guests.len(), 1_000 + 500);
+        guests.retain(|guest| !guest.leave().is_cancelled());
+        assert!(enter(1).is_some());
     }
 
     #[test]

@@ -48,13 +48,15 @@ pub async fn accept<T, Handshake>(
             }
         };
         let leave = CancellationToken::new();
-        let Some(guest) = Entrance::of_process().enter(address.ip(), port, leave) else { continue };
+        let Some(guest) = Entrance::of_process().enter(address.ip(), port, leave.clone()) else { continue };
         let (sender, handshake) = (sender.clone(), handshake(Visitor::new(socket, guest, port), address));
         let (turns, asker) = (Arc::clone(&turns), Regulars::of_process().asker(address.ip()));
         tokio::spawn(async move {
-            match tokio::time::timeout(HANDSHAKE_TIMEOUT, turns.step_by_step(&asker, handshake)).await {
+            // A connection that was sent away no longer counts, so it must close now and not when its next turn comes.
+            let steps = leave.run_until_cancelled(turns.step_by_step(&asker, handshake));
+            match tokio::time::timeout(HANDSHAKE_TIMEOUT, steps).await.map(Option::flatten) {
                 // Nobody takes it any more when the server has ended.
-                Ok(Some(ready)) => drop(sender.send(ready).await),
+                Ok(Some(ready)) => drop(leave.run_until_cancelled(sender.send(ready)).await),
                 Ok(None) => {}
                 Err(_) => {
                     if let Some(left_out) = TOO_SLOW.line(&name) {
@@ -63,5 +65,28 @@ pub async fn accept<T, Handshake>(
                 }
             }
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncReadExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_connection_that_is_sent_away_closes_although_its_handshake_is_waiting() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (address, (sender, _ready)) = (listener.local_addr().unwrap(), mpsc::channel::<()>(1));
+        let handshake = |visitor: Visitor, _| async move {
+            visitor.leave().cancel();
+            std::future::pending::<()>().await;
+            drop(visitor);
+            None
+        };
+        tokio::spawn(accept(("test", Port::Nodes), listener, sender, handshake));
+        let mut client = tokio::net::TcpStream::connect(address).await.unwrap();
+        let closed = tokio::time::timeout(HANDSHAKE_TIMEOUT / 2, client.read(&mut [0])).await;
+        assert!(matches!(closed, Ok(Ok(0))), "{closed:?}");
     }
 }

@@ -74,6 +74,11 @@ impl Visitor {
         }
     }
 
+    #[cfg(test)]
+    pub(crate) fn leave(&self) -> &tokio_util::sync::CancellationToken {
+        self.guest.leave()
+    }
+
     /// What it has not read of its answers.
     pub fn unread(&self) -> &Arc<Unread> {
         &self.unread
