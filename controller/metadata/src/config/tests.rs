@@ -3,7 +3,7 @@
 use super::*;
 
 const KINDS: [(ConfigKind, &str, usize); 4] = [
-    (ConfigKind::Broker, include_str!("broker.tsv"), 416),
+    (ConfigKind::Broker, include_str!("broker.tsv"), 417),
     (ConfigKind::Topic, include_str!("topic.tsv"), 47),
     (ConfigKind::Group, include_str!("group.tsv"), 27),
     (ConfigKind::ClientMetrics, include_str!("client_metrics.tsv"), 3),

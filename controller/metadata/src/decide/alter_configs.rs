@@ -26,8 +26,8 @@ const SETTINGS_OF_PARTITION_BYTES: usize = 128;
 /// The same for all groups together, and for all subscriptions to client metrics together: anybody can make up their names, and every
 /// node has all settings in memory. A group with a few settings needs less than 1 KB.
 pub const SETTINGS_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// The same for all topics together: enough for 300,000 topics with three settings each.
-pub(super) const SETTINGS_OF_TOPICS_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// The property with the same for all topics together. With the snapshots, a node needs up to five times as much.
+const SETTINGS_OF_TOPICS_LIMIT: &str = "ottla.topic.settings.bytes";
 /// Bytes of the name of a resource that gets more settings: as many as a new group's ID can have. Each record repeats the name.
 pub(super) const NAME_BYTES_MAX: usize = 8_192;
 /// Bytes of the values that one request makes it check: as many as one command can write. A few bytes can add an item to a long list.
@@ -38,7 +38,7 @@ pub(super) fn decide(
     command: &proto::AlterConfigs,
 ) -> Decision<proto::AlterConfigsReply> {
     let mut records = Vec::new();
-    let mut used = Used::default();
+    let mut used = Used::new(situation.properties);
     let keys = command.resources.iter().map(|one| (one.resource_type, one.resource_name.as_str()));
     let repeated = repeated(keys);
     let resources = command
@@ -77,7 +77,6 @@ pub(super) fn decide(
 }
 
 /// What one request has used up so far of what is limited.
-#[derive(Default)]
 pub(super) struct Used {
     /// Memory for settings, by the kind of resource.
     pub(super) added_bytes: BTreeMap<ResourceType, usize>,
@@ -85,9 +84,17 @@ pub(super) struct Used {
     pub(super) unknown_names: usize,
     /// See [`CHECKED_BYTES_MAX`].
     checked_bytes: usize,
+    pub(super) of_topics_bytes_max: usize,
 }
 
 impl Used {
+    /// Nothing yet. `properties` are the controller's.
+    pub(super) fn new(properties: &BTreeMap<String, String>) -> Self {
+        let bytes_max = config::get_i64(properties, SETTINGS_OF_TOPICS_LIMIT);
+        let of_topics_bytes_max = usize::try_from(bytes_max).unwrap_or(0);
+        Self { added_bytes: BTreeMap::new(), unknown_names: 0, checked_bytes: 0, of_topics_bytes_max }
+    }
+
     /// To be called before a value of so many bytes is checked.
     pub(super) fn check(&mut self, bytes: usize) -> Result<(), Refusal> {
         self.checked_bytes += bytes;
@@ -116,7 +123,7 @@ impl Used {
         let (of_one_max, of_all_max) = match resource_type {
             ResourceType::Topic => (
                 SETTINGS_OF_TOPIC_BYTES_MAX + partitions * SETTINGS_OF_PARTITION_BYTES,
-                if is_needed_by_cluster(name) { usize::MAX } else { SETTINGS_OF_TOPICS_BYTES_MAX },
+                if is_needed_by_cluster(name) { usize::MAX } else { self.of_topics_bytes_max },
             ),
             ResourceType::Group | ResourceType::ClientMetrics => {
                 (SETTINGS_OF_RESOURCE_BYTES_MAX, SETTINGS_BYTES_MAX)
@@ -137,10 +144,13 @@ impl Used {
         }
         let added = self.added_bytes.entry(resource_type).or_default();
         if image.configs.bytes(resource_type.into()) + *added + grown > of_all_max {
-            return refuse(
-                "the cluster has too many settings of this kind: remove those that you no longer need"
-                    .to_owned(),
-            );
+            let raise = match resource_type {
+                ResourceType::Topic => format!(", or raise {SETTINGS_OF_TOPICS_LIMIT}"),
+                _ => String::new(),
+            };
+            return refuse(format!(
+                "the cluster has too many settings of this kind: remove those that you no longer need{raise}"
+            ));
         }
         *added += grown;
         Ok(())

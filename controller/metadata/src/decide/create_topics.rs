@@ -150,7 +150,7 @@ impl<'a> Creation<'a> {
             all_names: OnceCell::new(),
             lookups: Cell::new(0),
             partitions: 0,
-            used: Used::default(),
+            used: Used::new(situation.properties),
             new_replicas: NewReplicas::default(),
             seed: situation.seed,
         }

@@ -11,7 +11,7 @@ use ottla_proto::metadata::metadata_record::Record;
 use ottla_proto::metadata::{ConfigRecord, MetadataRecord, ResourceType};
 use ottla_wire::error_code::ErrorCode;
 
-use super::alter_configs::{NAME_BYTES_MAX, SETTINGS_OF_TOPICS_BYTES_MAX, Used};
+use super::alter_configs::{NAME_BYTES_MAX, Used};
 use super::testing::{cluster, fence, next};
 use super::*;
 use crate::image::{BrokerId, MetadataImage, PartitionImage};
@@ -640,8 +640,8 @@ fn the_topics_of_users_cannot_keep_the_cluster_from_creating_its_own() {
         let decision = decide_with(&full, &limit, Command::CreateTopics(command)).unwrap();
         assert!(after(&full, &decision.records).topic_by_name(name).is_some(), "{:?}", decision.reply);
 
-        let mut used = Used::default();
-        used.added_bytes.insert(ResourceType::Topic, SETTINGS_OF_TOPICS_BYTES_MAX);
+        let mut used = Used::new(&BTreeMap::new());
+        used.added_bytes.insert(ResourceType::Topic, used.of_topics_bytes_max);
         assert_eq!(used.take(&full, (ResourceType::Topic, name, 1), &BTreeMap::new(), &settings), Ok(()));
     }
 }
@@ -678,8 +678,8 @@ fn a_topic_has_as_many_settings_as_its_partitions_need() {
     assert_eq!(set(&image, "t", SUBTRACT, "7:10001"), ErrorCode::None);
     assert_eq!(set(&image, "t", APPEND, "7:10009"), ErrorCode::PolicyViolation);
 
-    let mut used = Used::default();
-    used.added_bytes.insert(ResourceType::Topic, SETTINGS_OF_TOPICS_BYTES_MAX - 600);
+    let mut used = Used::new(&properties(&[("ottla.topic.settings.bytes", "2000000")]));
+    used.added_bytes.insert(ResourceType::Topic, 2_000_000 - 600);
     let one = BTreeMap::from([("retention.ms".to_owned(), "5".to_owned())]);
     let mut take = || used.take(&three(), (ResourceType::Topic, "t", 1), &BTreeMap::new(), &one);
     assert_eq!(take(), Ok(()));
