@@ -30,6 +30,7 @@ const MANY: usize = 8;
 /// This part of all connections is kept for other nodes of the cluster.
 const NODES_SHARE: usize = 10;
 /// Connections that were sent away hold their files until their tasks notice. With this part of the limit, nobody else is let in.
+/// Clients are refused at half of that.
 const LEAVING_SHARE: usize = 4;
 /// But so many may always be leaving.
 const LEAVING_FREE: usize = 256;
@@ -140,7 +141,8 @@ impl Entrance {
         let new_max = NEW_MAX.min(max / 2).max(1);
         let room = if port == Port::Nodes { max } else { max - max / NODES_SHARE };
         let mut state = self.state.lock();
-        if state.files - state.open >= (max / LEAVING_SHARE).max(LEAVING_FREE) {
+        let leaving_max = max / LEAVING_SHARE / if port == Port::Nodes { 1 } else { 2 };
+        if state.files - state.open >= leaving_max.max(LEAVING_FREE) {
             drop(state);
             return self.refuse(address, max);
         }

@@ -74,8 +74,8 @@ impl Visitor {
         }
     }
 
-    #[cfg(test)]
-    pub(crate) fn leave(&self) -> &tokio_util::sync::CancellationToken {
+    /// Cancelled when it has to go. Reads and writes fail then, but a server that waits for something else must watch this itself.
+    pub fn leave(&self) -> &tokio_util::sync::CancellationToken {
         self.guest.leave()
     }
 

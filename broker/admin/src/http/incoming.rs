@@ -51,7 +51,10 @@ pub async fn serve(
     stop: CancellationToken,
 ) {
     let (sender, mut ready) = mpsc::channel(handshakes::HANDSHAKES_MAX);
-    let handshake = move |socket, address| handshake(name, security.clone(), socket, address);
+    let handshake = move |socket: Visitor, address| {
+        let (leave, done) = (socket.leave().clone(), handshake(name, security.clone(), socket, address));
+        async move { Some((done.await?, leave)) }
+    };
     tokio::spawn(stop.clone().run_until_cancelled_owned(handshakes::accept(
         (name, Port::Clients),
         listener,
@@ -59,8 +62,14 @@ pub async fn serve(
         handshake,
     )));
     let (connections, routes) = (TaskTracker::new(), routes.with_state(()));
-    while let Some(Some((stream, caller))) = stop.run_until_cancelled(ready.recv()).await {
-        connections.spawn(converse(stream, caller, routes.clone(), stop.clone()));
+    while let Some(Some(((stream, caller), leave))) = stop.run_until_cancelled(ready.recv()).await {
+        // While a request waits, hyper may not look at the socket, and would not notice that it has to go.
+        connections.spawn(leave.run_until_cancelled_owned(converse(
+            stream,
+            caller,
+            routes.clone(),
+            stop.clone(),
+        )));
     }
     connections.close();
     connections.wait().await;

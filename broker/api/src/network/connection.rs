@@ -334,7 +334,7 @@ impl Connection {
             let alarm = self.refusal.as_ref().map(|refusal| refusal.due).or(self.muted_until);
             let look_at = self.watch_memory();
             if self.large.is_some() && next_large_turn.is_terminated() {
-                next_large_turn.set(large_turn(Asker::new(&self.client.principal, self.address)).fuse());
+                next_large_turn.set(large_turn(self.asker()).fuse());
             }
             if matches!(self.turn, Turn::Queued) && next_place.is_terminated() {
                 next_place.set(self.pace.place().fuse());
@@ -429,6 +429,15 @@ impl Connection {
             drop(timeout(FAREWELL_MAX, self.outbox.write_all(write_side)).await);
         }
         Ending::Refused(refusal.reason)
+    }
+
+    /// Whose turns it uses. Strangers can have any number of addresses.
+    fn asker(&self) -> Asker {
+        if self.authentication.is_done() {
+            Asker::new(&self.client.principal, self.address)
+        } else {
+            Regulars::of_process().asker(self.address)
+        }
     }
 
     /// Handles a frame. As long as the client has not signed in, that is an authentication step.
