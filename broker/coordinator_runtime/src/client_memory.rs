@@ -31,8 +31,8 @@ const ROOM_KEPT: usize = 64;
 /// The memory of all kinds together (`ottla.coordinators.memory.bytes`).
 ///
 /// Its last quarter is for users that have little of the kind that they ask for. So a user with many offsets can still join its groups
-/// after somebody else has filled the rest. A user can have that little even beyond the limit, which a broker exceeds when it loads the
-/// entries of one that has failed.
+/// after somebody else has filled the rest. A broker can exceed the limit when it loads the entries of one that has failed, so a
+/// user can have that little up to twice the limit.
 #[derive(Debug)]
 pub struct CoordinatorsMemory {
     max_bytes: usize,
@@ -58,6 +58,9 @@ impl CoordinatorsMemory {
     /// What a user may need more of a kind of which it has `own_bytes`.
     fn left(&self, own_bytes: usize) -> usize {
         let (needed_bytes, max_bytes) = self.needed_and_max();
+        if needed_bytes / 2 >= max_bytes {
+            return 0;
+        }
         let reserve_bytes = max_bytes / RESERVE;
         room(max_bytes.saturating_sub(needed_bytes).max(reserve_bytes), reserve_bytes, own_bytes)
     }
@@ -364,6 +367,8 @@ mod tests {
         offsets.note(needs("loaded", 400 << 20), None);
         let members = ShardMemory::new(&whole.part("members", 256 << 20));
         assert_eq!(members.left(Some(&Asker::named("bob"))), 4 << 20);
+        offsets.note(needs("loaded", 512 << 20), None);
+        assert_eq!(members.left(Some(&Asker::named("bob"))), 0);
     }
 
     #[test]
