@@ -387,7 +387,11 @@ fn look(
     // A user can write more than a follower copies, to tens of thousands of partitions. Others must not wait for all of these.
     if request.replica.is_some() && !is_full && inner.session.active_count() > UNORDERED_PARTITIONS_MAX {
         let Inner { session, partitions, .. } = &mut *inner;
-        session.take_turns(|slot| partitions.get(&slot).map(|partition| partition.last_writer.get()));
+        session.take_turns(|slot, asked| match partitions.get(&slot) {
+            Some(partition) => Some(partition.last_writer.get()),
+            // The follower adds a partition again each time that it has waited for its disk.
+            None => Some(manager.find(&asked.key.topic, asked.key.index, None).ok()?.last_writer.get()),
+        });
     }
     let mut pass = Pass { found: Vec::new(), bytes: 0, is_urgent: false, is_throttled: false };
     let mut without_room = Vec::new();

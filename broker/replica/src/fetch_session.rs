@@ -225,10 +225,10 @@ impl Session {
 
     /// Orders the partitions to look at so that their owners take turns: the first of each owner, then the second of each, and so on. In
     /// each of these rounds they keep their order, so an owner that got no room in one answer is ahead in the next.
-    pub fn take_turns<Owner: Eq + Hash>(&mut self, owner_of: impl Fn(u32) -> Owner) {
-        let mut counts: HashMap<Owner, u32> = HashMap::new();
+    pub fn take_turns<Owner: Eq + Hash>(&mut self, owner_of: impl Fn(u32, &Slot) -> Owner) {
+        let mut counts: HashMap<Option<Owner>, u32> = HashMap::new();
         let with_round = |at: &u32| {
-            let count = counts.entry(owner_of(*at)).or_default();
+            let count = counts.entry(self.slot(*at).map(|slot| owner_of(*at, slot))).or_default();
             *count += 1;
             (*count, *at)
         };
@@ -576,7 +576,7 @@ mod tests {
         let mut session = session(100);
         let mut served = Vec::new();
         for _ in 0..3 {
-            session.take_turns(|at| at.saturating_sub(96));
+            session.take_turns(|at, _| at.saturating_sub(96));
             for _ in 0..2 {
                 let slot = session.take_active().unwrap();
                 session.told(slot, &answer(5, 100));

@@ -624,4 +624,7 @@ async fn a_follower_that_is_behind_with_one_users_partitions_copies_anothers_at_
     }
     let answered = indexes(&fetch(request((id, 1), &[])).await);
     assert!(answered.len() < 10 && answered.contains(&(99, true)), "{answered:?}");
+
+    let added_again = FetchRequest { forgotten: (0..100).map(key).collect(), ..request((id, 2), &all) };
+    assert!(indexes(&fetch(added_again).await).contains(&(99, true)));
 }
