@@ -21,6 +21,8 @@ use tokio_util::sync::CancellationToken;
 use ottla_link::Counter;
 use ottla_link::log_limit::LogLimit;
 
+use crate::regulars::Regulars;
+
 /// Connections that have not asked anything yet, at most, of all addresses.
 const NEW_MAX: usize = 10_000;
 /// Of each number there may be, one address may have this part before others have to give way for it.
@@ -30,7 +32,7 @@ const MANY: usize = 8;
 /// This part of all connections is kept for other nodes of the cluster.
 const NODES_SHARE: usize = 10;
 /// Connections that were sent away hold their files until their tasks notice. With this part of the limit, nobody else is let in.
-/// Clients are refused at half of that.
+/// Addresses from which nobody has signed in are refused at half of that, so that a flood leaves room for the others.
 const LEAVING_SHARE: usize = 4;
 /// But so many may always be leaving.
 const LEAVING_FREE: usize = 256;
@@ -140,8 +142,8 @@ impl Entrance {
         let max = self.max.load(Ordering::Relaxed);
         let new_max = NEW_MAX.min(max / 2).max(1);
         let room = if port == Port::Nodes { max } else { max - max / NODES_SHARE };
+        let leaving_max = max / LEAVING_SHARE / if Regulars::of_process().knows(address) { 1 } else { 2 };
         let mut state = self.state.lock();
-        let leaving_max = max / LEAVING_SHARE / if port == Port::Nodes { 1 } else { 2 };
         if state.files - state.open >= leaving_max.max(LEAVING_FREE) {
             drop(state);
             return self.refuse(address, max);
@@ -319,12 +321,14 @@ mod tests {
 
     #[test]
     fn connections_that_are_slow_to_leave_cannot_use_up_the_files() {
-        let entrance = Entrance::new(2_000);
+        let entrance = Entrance::new(4_000);
         let enter = |number: u32| {
             entrance.enter(IpAddr::from(number.to_be_bytes()), Port::Nodes, CancellationToken::new())
         };
         let mut guests: Vec<Guest> = (0..5_000).filter_map(enter).collect();
-        assert_eq!(guests.len(), 1_000 + 500);
+        assert_eq!(guests.len(), 2_000 + 500);
+        Regulars::of_process().note(&crate::Principal::user("alice"), [0, 1, 0, 0].into());
+        assert!(enter(1 << 16).is_some() && enter(1).is_none());
         guests.retain(|guest| !guest.leave().is_cancelled());
         assert!(enter(1).is_some());
     }

@@ -55,6 +55,11 @@ impl Regulars {
         }
     }
 
+    /// Whether a user has signed in from this address.
+    pub(crate) fn knows(&self, address: IpAddr) -> bool {
+        self.0.lock().users.contains_key(&network(address))
+    }
+
     /// Whose turns a new connection uses until it has signed in. This gives it no rights.
     pub fn asker(&self, address: IpAddr) -> Asker {
         let user = self.0.lock().users.get(&network(address)).cloned();
