@@ -18,6 +18,9 @@ use std::os::fd::FromRawFd;
 use libc::{AT_FDCWD, syscall};
 use ottla_simulation::cluster::system;
 
+/// How `partition.metadata` begins.
+const TOPIC_ID_FILE: &[u8] = b"version: 0\ntopic_id:";
+
 #[unsafe(no_mangle)]
 unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::timespec) -> c_int {
     let Some(now) = system::time(clock == libc::CLOCK_REALTIME) else {
@@ -93,4 +96,16 @@ unsafe extern "C" fn rename(from: *const c_char, to: *const c_char) -> c_int {
     system::before_new_name();
     // SAFETY: the caller's arguments.
     unsafe { libc::renameat(AT_FDCWD, from, AT_FDCWD, to) }
+}
+
+/// A new replica writes its topic id without a rename. A crash just before that leaves the file empty.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn pwrite64(file: c_int, buffer: *const c_void, length: usize, position: i64) -> isize {
+    // SAFETY: the caller has so many bytes there.
+    let bytes = (length > 0).then(|| unsafe { std::slice::from_raw_parts(buffer.cast::<u8>(), length) });
+    if bytes.is_some_and(|bytes| bytes.starts_with(TOPIC_ID_FILE)) {
+        system::before_new_name();
+    }
+    // SAFETY: the caller's arguments.
+    unsafe { syscall(libc::SYS_pwrite64, file, buffer, length, position) as isize }
 }

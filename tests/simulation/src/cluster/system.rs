@@ -113,7 +113,7 @@ pub(super) fn synced_bytes(file: &Metadata) -> u64 {
     lock(&SYNCED).get(&id_of(file)).copied().unwrap_or(0)
 }
 
-/// A directory is about to be created, or something is about to be renamed.
+/// A directory is about to be created or to get its topic id, or something is about to be renamed.
 pub fn before_new_name() {
     let mut crash = lock(&CRASH);
     if let Some(Crash { disk, copy, .. }) = crash.take_if(|crash| crash.changes_left == 0) {
