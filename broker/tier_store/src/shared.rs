@@ -26,7 +26,7 @@ const NEEDED_IN_A_ROW_MAX: usize = 8;
 /// By partition.
 pub type Slices = BTreeMap<i32, Vec<Part>>;
 
-/// The slices of a topic, with the time at which their listing began. Whoever lists them holds the lock, so that others use the result.
+/// The slices of a topic, and when we began to list them. The task that lists them holds the lock, so the others wait and use its result.
 type Listing = Arc<tokio::sync::Mutex<Option<(Instant, Arc<Slices>)>>>;
 
 pub(crate) struct SharedCache {
