@@ -3,11 +3,11 @@
 //!
 //! | a connection that | can be closed |
 //! |---|---|
-//! | has sent nothing | if its address has more than its share of such connections, or if there is no room; the oldest first |
-//! | has not completed its first request or its authentication | in the same cases, after all connections that have sent nothing |
-//! | has sent a request | only if there is no room at all, and only from the address that has the most connections, for one that has few |
+//! | is new: it has not been let in yet | if its address has more than its share of new ones, if there are too many, or if there is no room |
+//! | was let in and has sent a request | only if there is no room at all, and only from the address that has the most connections, for one that has few |
 //!
-//! If one address has most connections, it gives way before the few new connections of the others do.
+//! New connections wait in four [`Queue`]s, and the longest gives way first. So a flood only pushes out connections of its own kind. If one
+//! address has most connections, it gives way before the few new connections of the others do.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, Ipv6Addr};
@@ -16,11 +16,13 @@ use std::sync::{Arc, LazyLock};
 
 use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
 use ottla_link::Counter;
 use ottla_link::log_limit::LogLimit;
 
+use crate::asker::Asker;
 use crate::regulars::Regulars;
 
 /// Connections that have not asked anything yet, at most, of all addresses.
@@ -31,11 +33,10 @@ const SHARE: usize = 2;
 const MANY: usize = 8;
 /// This part of all connections is kept for other nodes of the cluster.
 const NODES_SHARE: usize = 10;
-/// Connections that were sent away hold their files until their tasks notice. With this part of the limit, nobody else is let in.
-/// Addresses from which nobody has signed in are refused at half of that, so that a flood leaves room for the others.
-const LEAVING_SHARE: usize = 4;
-/// But so many may always be leaving.
-const LEAVING_FREE: usize = 256;
+/// Connections that were sent away hold their files until their tasks notice. A [`Door`] waits when this part of the limit is closing for it.
+const CLOSING_SHARE: usize = 64;
+/// The same in connections, at least and at most.
+const CLOSING: (usize, usize) = (4, 128);
 /// Room there is where the system does not limit open files.
 const UNLIMITED: usize = 1_000_000;
 
@@ -55,8 +56,19 @@ enum Stage {
     Speaking,
 }
 
-/// When it came, and how far it is.
-type Place = (Stage, u64);
+/// New connections of one kind.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct Queue {
+    /// A user has signed in from their addresses.
+    is_regular: bool,
+    stage: Stage,
+}
+
+/// Where it waits, and when it came.
+type Place = (Queue, u64);
+
+/// A permit of the door that has sent a connection away.
+type Closing = Arc<OwnedSemaphorePermit>;
 
 #[derive(Debug)]
 struct New {
@@ -68,10 +80,11 @@ struct New {
 struct State {
     /// Without those that were sent away.
     open: usize,
-    /// With them.
-    files: usize,
+    /// Those that were sent away and still have their files, by when they came.
+    closing: HashMap<u64, Closing>,
     came: u64,
     new: BTreeMap<Place, New>,
+    lengths: BTreeMap<Queue, usize>,
     new_of: HashMap<IpAddr, BTreeSet<Place>>,
     /// Connections that have asked something, by address, the oldest first.
     settled: HashMap<IpAddr, BTreeMap<u64, CancellationToken>>,
@@ -85,6 +98,24 @@ pub struct Entrance {
     state: Mutex<State>,
     refused: Counter,
     sent_away: Counter,
+}
+
+/// How the connections of one listener come in.
+#[derive(Debug)]
+pub struct Door {
+    entrance: Arc<Entrance>,
+    /// A permit for each newcomer for which another connection is still closing.
+    closing: Arc<Semaphore>,
+}
+
+impl Door {
+    /// Lets a connection in, if need be in the place of another. `None`: there is no room. `leave` is cancelled when it has to go.
+    ///
+    /// Accepting can be faster than closing. Then this waits, and the next clients wait in the kernel's queue, where they need no file.
+    pub async fn enter(&self, address: IpAddr, port: Port, leave: CancellationToken) -> Option<Guest> {
+        let closing = Arc::new(Arc::clone(&self.closing).acquire_owned().await.ok()?);
+        self.entrance.enter(address, port, leave, &closing)
+    }
 }
 
 /// How many connections there are, were refused, and were sent away.
@@ -135,37 +166,42 @@ impl Entrance {
         self.max.store(if max == 0 { half_of_files() } else { max }, Ordering::Relaxed);
     }
 
-    /// Lets a connection in, if need be in the place of another. `None`: there is no room.
-    /// `leave` is cancelled when it has to go.
-    pub fn enter(self: &Arc<Self>, address: IpAddr, port: Port, leave: CancellationToken) -> Option<Guest> {
+    /// For a listener. Call it after [`Self::set_max`].
+    pub fn door(self: &Arc<Self>) -> Door {
+        let closing = (self.max.load(Ordering::Relaxed) / CLOSING_SHARE).clamp(CLOSING.0, CLOSING.1);
+        Door { entrance: Arc::clone(self), closing: Arc::new(Semaphore::new(closing)) }
+    }
+
+    fn enter(
+        self: &Arc<Self>,
+        address: IpAddr,
+        port: Port,
+        leave: CancellationToken,
+        closing: &Closing,
+    ) -> Option<Guest> {
+        let (asker, is_regular) = Regulars::of_process().recognize(address);
         let address = network(address);
         let max = self.max.load(Ordering::Relaxed);
         let new_max = NEW_MAX.min(max / 2).max(1);
         let room = if port == Port::Nodes { max } else { max - max / NODES_SHARE };
-        let leaving_max = max / LEAVING_SHARE / if Regulars::of_process().knows(address) { 1 } else { 2 };
         let mut state = self.state.lock();
-        if state.files - state.open >= leaving_max.max(LEAVING_FREE) {
-            drop(state);
-            return self.refuse(address, max);
-        }
         let own_first = state.new_of.get(&address).filter(|own| own.len() >= (new_max / SHARE).max(1));
-        if let Some(place) = own_first.and_then(|own| own.first().copied()) {
-            self.send_away(&mut state, place);
-        } else if let Some(place) = state.new.keys().next().copied().filter(|_| state.new.len() >= new_max) {
-            self.send_away(&mut state, place);
+        let one_too_many = match own_first {
+            Some(own) => own.first().copied(),
+            None => state.first_of_longest_queue().filter(|_| state.new.len() >= new_max),
+        };
+        if let Some(place) = one_too_many {
+            self.send_new_away(&mut state, place, closing);
         }
-        if state.open >= room && !self.make_room(&mut state, address, new_max) {
+        if state.open >= room && !self.make_room(&mut state, address, new_max, closing) {
             drop(state);
             return self.refuse(address, max);
         }
         state.open += 1;
-        state.files += 1;
         state.came += 1;
-        let number = state.came;
-        let place = (Stage::Silent, number);
-        state.new.insert(place, New { address, leave: leave.clone() });
-        state.new_of.entry(address).or_default().insert(place);
-        Some(Guest { entrance: Arc::clone(self), address, number, stage: Some(Stage::Silent), leave })
+        let (queue, number) = (Queue { is_regular, stage: Stage::Silent }, state.came);
+        state.insert_new((queue, number), New { address, leave: leave.clone() });
+        Some(Guest { entrance: Arc::clone(self), address, asker, number, queue: Some(queue), leave })
     }
 
     fn refuse(&self, address: IpAddr, max: usize) -> Option<Guest> {
@@ -178,7 +214,7 @@ impl Entrance {
     }
 
     /// Sends somebody away for another; `false`: nobody has to go.
-    fn make_room(&self, state: &mut State, address: IpAddr, new_max: usize) -> bool {
+    fn make_room(&self, state: &mut State, address: IpAddr, new_max: usize, closing: &Closing) -> bool {
         let heaviest =
             state.settled.iter().max_by_key(|(_, of)| of.len()).map(|(address, of)| (*address, of.len()));
         let has_few = |address: &IpAddr| {
@@ -192,26 +228,29 @@ impl Entrance {
         let unprotected = || state.new.iter().find(|(_, new)| !(are_few && has_few(&new.address)));
         let new = busiest.and_then(BTreeSet::first).or_else(|| unprotected().map(|(place, _)| place));
         if let Some(place) = new.copied() {
-            self.send_away(state, place);
+            self.send_new_away(state, place, closing);
             return true;
         }
         // Who has many connections gives way to those who have few, and to nobody else.
         let Some((heaviest, _)) = heaviest.filter(|_| has_few(&address)) else { return false };
         let oldest = state.settled.get_mut(&heaviest).and_then(BTreeMap::pop_first);
-        if let Some((_, leave)) = &oldest {
-            leave.cancel();
-            state.open -= 1;
-            self.sent_away.add(1);
+        if let Some((number, leave)) = &oldest {
+            self.send_away(state, *number, leave, closing);
         }
         oldest.is_some()
     }
 
-    fn send_away(&self, state: &mut State, place: Place) {
+    fn send_new_away(&self, state: &mut State, place: Place, closing: &Closing) {
         if let Some(new) = state.remove_new(place) {
-            new.leave.cancel();
-            state.open -= 1;
-            self.sent_away.add(1);
+            self.send_away(state, place.1, &new.leave, closing);
         }
+    }
+
+    fn send_away(&self, state: &mut State, number: u64, leave: &CancellationToken, closing: &Closing) {
+        leave.cancel();
+        state.open -= 1;
+        state.closing.insert(number, Arc::clone(closing));
+        self.sent_away.add(1);
     }
 
     /// The numbers for the metrics.
@@ -226,8 +265,20 @@ impl Entrance {
 }
 
 impl State {
+    fn first_of_longest_queue(&self) -> Option<Place> {
+        let (longest, _) = self.lengths.iter().rev().max_by_key(|(_, length)| **length)?;
+        self.new.range((*longest, 0)..).next().map(|(place, _)| *place)
+    }
+
+    fn insert_new(&mut self, place: Place, new: New) {
+        *self.lengths.entry(place.0).or_default() += 1;
+        self.new_of.entry(new.address).or_default().insert(place);
+        self.new.insert(place, new);
+    }
+
     fn remove_new(&mut self, place: Place) -> Option<New> {
         let new = self.new.remove(&place)?;
+        self.lengths.entry(place.0).and_modify(|length| *length -= 1);
         if let Some(own) = self.new_of.get_mut(&new.address) {
             own.remove(&place);
             if own.is_empty() {
@@ -243,9 +294,10 @@ impl State {
 pub struct Guest {
     entrance: Arc<Entrance>,
     address: IpAddr,
+    asker: Asker,
     number: u64,
     /// `None`: it has asked something.
-    stage: Option<Stage>,
+    queue: Option<Queue>,
     leave: CancellationToken,
 }
 
@@ -255,28 +307,30 @@ impl Guest {
         &self.leave
     }
 
-    /// It has sent something.
+    /// Whose turns it uses until it has signed in. This gives it no rights.
+    pub fn asker(&self) -> &Asker {
+        &self.asker
+    }
+
+    /// The node has read something from it.
     pub fn speaks(&mut self) {
-        if self.stage != Some(Stage::Silent) {
-            return;
-        }
+        let Some(silent) = self.queue.filter(|queue| queue.stage == Stage::Silent) else { return };
         let mut state = self.entrance.state.lock();
         // Who was sent away meanwhile is not there any more.
-        if let Some(new) = state.remove_new((Stage::Silent, self.number)) {
-            let place = (Stage::Speaking, self.number);
-            state.new.insert(place, new);
-            state.new_of.entry(self.address).or_default().insert(place);
-            self.stage = Some(Stage::Speaking);
+        if let Some(new) = state.remove_new((silent, self.number)) {
+            let speaking = Queue { stage: Stage::Speaking, ..silent };
+            state.insert_new((speaking, self.number), new);
+            self.queue = Some(speaking);
         }
     }
 
     /// It has asked something, as who it is where that is asked.
     pub fn settle(&mut self) {
-        let Some(stage) = self.stage else { return };
+        let Some(queue) = self.queue else { return };
         let mut state = self.entrance.state.lock();
-        if let Some(new) = state.remove_new((stage, self.number)) {
+        if let Some(new) = state.remove_new((queue, self.number)) {
             state.settled.entry(self.address).or_default().insert(self.number, new.leave);
-            self.stage = None;
+            self.queue = None;
         }
     }
 }
@@ -284,8 +338,8 @@ impl Guest {
 impl Drop for Guest {
     fn drop(&mut self) {
         let mut state = self.entrance.state.lock();
-        let was_there = match self.stage {
-            Some(stage) => state.remove_new((stage, self.number)).is_some(),
+        let was_there = match self.queue {
+            Some(queue) => state.remove_new((queue, self.number)).is_some(),
             None => {
                 let own = state.settled.get_mut(&self.address);
                 let (was_there, is_last) =
@@ -296,7 +350,7 @@ impl Drop for Guest {
                 was_there
             }
         };
-        state.files -= 1;
+        state.closing.remove(&self.number);
         // Who was sent away made room then.
         if was_there {
             state.open -= 1;
@@ -306,44 +360,72 @@ impl Drop for Guest {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt;
+
     use super::*;
+
+    /// By a door of its own, which never waits.
+    fn enter(entrance: &Arc<Entrance>, address: IpAddr, port: Port) -> Option<Guest> {
+        entrance.door().enter(address, port, CancellationToken::new()).now_or_never().unwrap()
+    }
 
     fn address(number: u8) -> IpAddr {
         IpAddr::from([10, 0, 0, number])
     }
 
     fn settled(entrance: &Arc<Entrance>, number: u8) -> Guest {
-        let mut guest = entrance.enter(address(number), Port::Clients, CancellationToken::new()).unwrap();
+        let mut guest = enter(entrance, address(number), Port::Clients).unwrap();
         guest.speaks();
         guest.settle();
         guest
     }
 
     #[test]
-    fn connections_that_are_slow_to_leave_cannot_use_up_the_files() {
+    fn a_door_waits_for_those_it_has_sent_away_and_refuses_nobody_for_that() {
         let entrance = Entrance::new(4_000);
-        let enter = |number: u32| {
-            entrance.enter(IpAddr::from(number.to_be_bytes()), Port::Nodes, CancellationToken::new())
+        let (flooded, other) = (entrance.door(), entrance.door());
+        let enter = |door: &Door, number: u32| {
+            door.enter(number.to_be_bytes().into(), Port::Nodes, CancellationToken::new()).now_or_never()
         };
-        let mut guests: Vec<Guest> = (0..5_000).filter_map(enter).collect();
-        assert_eq!(guests.len(), 2_000 + 500);
-        Regulars::of_process().note(&crate::Principal::user("alice"), [0, 1, 0, 0].into());
-        assert!(enter(1 << 16).is_some() && enter(1).is_none());
+        let mut guests: Vec<Guest> =
+            (0..5_000).filter_map(|number| enter(&flooded, number)).flatten().collect();
+        assert_eq!((guests.len(), entrance.counts().refused), (2_000 + 4_000 / CLOSING_SHARE, 0));
+        assert!(enter(&other, 1).flatten().is_some() && enter(&flooded, 1).is_none());
         guests.retain(|guest| !guest.leave().is_cancelled());
-        assert!(enter(1).is_some());
+        assert!(enter(&flooded, 1).flatten().is_some());
+    }
+
+    #[test]
+    fn a_flood_from_many_addresses_only_pushes_out_its_own_kind() {
+        let regular = IpAddr::from([0, 1, 0, 0]);
+        Regulars::of_process().note(&crate::Principal::user("alice"), regular);
+        for flood_speaks in [false, true] {
+            let entrance = Entrance::new(1_000);
+            let come = |address: IpAddr, speaks: bool| {
+                let mut guest = enter(&entrance, address, Port::Clients).unwrap();
+                if speaks {
+                    guest.speaks();
+                }
+                guest
+            };
+            let others = [come(regular, false), come(regular, true), come(address(1), !flood_speaks)];
+            let _flood: Vec<Guest> =
+                (0..5_000_u32).map(|number| come(number.to_be_bytes().into(), flood_speaks)).collect();
+            assert!(others.iter().all(|guest| !guest.leave().is_cancelled()), "{flood_speaks}");
+            assert_eq!(entrance.counts().open, 500);
+        }
     }
 
     #[test]
     fn silent_connections_give_way_the_oldest_first() {
         let entrance = Entrance::new(100);
-        let silent: Vec<Guest> = (0..200)
-            .map(|_| entrance.enter(address(1), Port::Clients, CancellationToken::new()).unwrap())
-            .collect();
+        let silent: Vec<Guest> =
+            (0..200).map(|_| enter(&entrance, address(1), Port::Clients).unwrap()).collect();
         let gone = silent.iter().filter(|guest| guest.leave().is_cancelled()).count();
         // One address has half of the places of new ones, which are half of all.
         assert_eq!((gone, entrance.counts().open), (175, 25));
         assert!(silent[..175].iter().all(|guest| guest.leave().is_cancelled()));
-        let mut other = entrance.enter(address(2), Port::Clients, CancellationToken::new()).unwrap();
+        let mut other = enter(&entrance, address(2), Port::Clients).unwrap();
         other.speaks();
         assert!(!other.leave().is_cancelled());
         drop(silent);
@@ -357,10 +439,10 @@ mod tests {
     #[test]
     fn who_speaks_stays_longer_than_who_is_silent() {
         let entrance = Entrance::new(8);
-        let mut speaking = entrance.enter(address(1), Port::Clients, CancellationToken::new()).unwrap();
+        let mut speaking = enter(&entrance, address(1), Port::Clients).unwrap();
         speaking.speaks();
-        let silent = entrance.enter(address(1), Port::Clients, CancellationToken::new()).unwrap();
-        let _next = entrance.enter(address(1), Port::Clients, CancellationToken::new()).unwrap();
+        let silent = enter(&entrance, address(1), Port::Clients).unwrap();
+        let _next = enter(&entrance, address(1), Port::Clients).unwrap();
         assert_eq!((speaking.leave().is_cancelled(), silent.leave().is_cancelled()), (false, true));
     }
 
@@ -368,11 +450,8 @@ mod tests {
     fn one_address_cannot_keep_the_others_out_and_nodes_have_room_of_their_own() {
         let entrance = Entrance::new(100);
         let held: Vec<Guest> = (0..90).map(|_| settled(&entrance, 1)).collect();
-        assert!(
-            entrance.enter(address(1), Port::Clients, CancellationToken::new()).is_none(),
-            "it has most of them itself"
-        );
-        let mut node = entrance.enter(address(1), Port::Nodes, CancellationToken::new()).unwrap();
+        assert!(enter(&entrance, address(1), Port::Clients).is_none(), "it has most of them itself");
+        let mut node = enter(&entrance, address(1), Port::Nodes).unwrap();
         node.settle();
         let other = settled(&entrance, 2);
         assert!(held[0].leave().is_cancelled() && !held[1].leave().is_cancelled());
@@ -385,7 +464,7 @@ mod tests {
     #[test]
     fn an_address_that_has_taken_all_the_room_cannot_break_the_logins_of_others() {
         let entrance = Entrance::new(1_000);
-        let enter = |number| entrance.enter(address(number), Port::Clients, CancellationToken::new());
+        let enter = |number| enter(&entrance, address(number), Port::Clients);
         let _held: Vec<Guest> = (0..900).map(|_| settled(&entrance, 1)).collect();
         let mut login = enter(2).unwrap();
         assert!(enter(1).is_none());
@@ -413,7 +492,7 @@ mod tests {
     fn many_addresses_with_few_connections_each_keep_them() {
         let entrance = Entrance::new(100);
         let _held: Vec<Guest> = (0..90).map(|number| settled(&entrance, number)).collect();
-        assert!(entrance.enter(address(200), Port::Clients, CancellationToken::new()).is_none());
+        assert!(enter(&entrance, address(200), Port::Clients).is_none());
     }
 
     #[test]

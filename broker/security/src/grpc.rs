@@ -261,8 +261,12 @@ fn client(
 }
 
 async fn greet(shared: Arc<Shared>, socket: Visitor, address: SocketAddr) -> Option<io::Result<GrpcStream>> {
+    let admission = socket.admission();
     match handshake(&shared, socket, address).await {
-        Ok(stream) => return Some(Ok(stream)),
+        Ok(stream) => {
+            admission.grant();
+            return Some(Ok(stream));
+        }
         // The client only checked whether the port is open, and closed the connection without sending anything.
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
             tracing::debug!(%address, "a gRPC connection was closed before the handshake was complete");

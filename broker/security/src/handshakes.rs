@@ -11,7 +11,6 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use crate::entrance::Port;
-use crate::regulars::Regulars;
 use crate::turns::Turns;
 use crate::{Entrance, Visitor};
 
@@ -35,7 +34,7 @@ pub async fn accept<T, Handshake>(
 {
     static NOT_ACCEPTED: LogLimit = LogLimit::of_events();
     static TOO_SLOW: LogLimit = LogLimit::of_events();
-    let turns = Arc::new(Turns::for_handshakes());
+    let (turns, door) = (Arc::new(Turns::for_handshakes()), Entrance::of_process().door());
     loop {
         let (socket, address) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -48,9 +47,9 @@ pub async fn accept<T, Handshake>(
             }
         };
         let leave = CancellationToken::new();
-        let Some(guest) = Entrance::of_process().enter(address.ip(), port, leave.clone()) else { continue };
+        let Some(guest) = door.enter(address.ip(), port, leave.clone()).await else { continue };
+        let (turns, asker) = (Arc::clone(&turns), guest.asker().clone());
         let (sender, handshake) = (sender.clone(), handshake(Visitor::new(socket, guest, port), address));
-        let (turns, asker) = (Arc::clone(&turns), Regulars::of_process().asker(address.ip()));
         tokio::spawn(async move {
             // A connection that was sent away no longer counts, so it must close now and not when its next turn comes.
             let steps = leave.run_until_cancelled(turns.step_by_step(&asker, handshake));

@@ -55,16 +55,17 @@ impl Regulars {
         }
     }
 
-    /// Whether a user has signed in from this address.
-    pub(crate) fn knows(&self, address: IpAddr) -> bool {
-        self.0.lock().users.contains_key(&network(address))
-    }
-
     /// Whose turns a new connection uses until it has signed in. This gives it no rights.
     pub fn asker(&self, address: IpAddr) -> Asker {
+        self.recognize(address).0
+    }
+
+    /// The same, and whether a user has signed in from the address.
+    pub(crate) fn recognize(&self, address: IpAddr) -> (Asker, bool) {
         let user = self.0.lock().users.get(&network(address)).cloned();
+        let is_regular = user.is_some();
         // No user has an empty name.
-        Asker::stranger(address).among(user.unwrap_or_default())
+        (Asker::stranger(address).among(user.unwrap_or_default()), is_regular)
     }
 }
 

@@ -28,7 +28,8 @@ const QUIET_MAX: Duration = Duration::from_secs(75);
 /// Bytes that HTTP/2 begins with at least: its greeting and the head of the client's settings. After that pings show who is there.
 const HTTP2_BEGINNING_BYTES: usize = 33;
 
-/// Tells an HTTP connection that its caller was let in, so that its first request can wait as long as later ones.
+/// Tells a connection that its caller was let in. From then on it does not give way to newcomers, and on an HTTP port its first request can
+/// wait as long as later ones. An answer is not enough for the first: strangers get answers too, in the TLS handshake and from `/livez`.
 #[derive(Debug, Clone, Default)]
 pub struct Admission(Arc<AtomicBool>);
 
@@ -46,7 +47,7 @@ pub struct Visitor {
     port: Port,
     received_bytes: usize,
     /// On an HTTP port: it has got an answer, or was let in.
-    is_settled: bool,
+    has_begun: bool,
     admission: Admission,
     came: Instant,
     active: Instant,
@@ -63,7 +64,7 @@ impl Visitor {
             socket,
             port,
             received_bytes: 0,
-            is_settled: false,
+            has_begun: false,
             admission: Admission::default(),
             came,
             active: came,
@@ -101,7 +102,7 @@ impl Visitor {
             Port::Nodes => {
                 (self.received_bytes < HTTP2_BEGINNING_BYTES).then_some(self.came + FIRST_REQUEST_MAX)
             }
-            Port::Clients if !self.is_settled => Some(self.came + FIRST_REQUEST_MAX),
+            Port::Clients if !self.has_begun => Some(self.came + FIRST_REQUEST_MAX),
             Port::Clients => Some(self.active + QUIET_MAX),
         }
     }
@@ -114,9 +115,7 @@ impl Visitor {
                 "closed to make room for others, or because the client does not read its responses",
             ));
         }
-        if self.admission.0.load(Ordering::Relaxed) {
-            self.settle();
-        }
+        self.settle_if_let_in();
         while let Some(due) = self.due() {
             if due <= Instant::now() {
                 return Poll::Ready(io::Error::new(
@@ -138,9 +137,6 @@ impl Visitor {
         if bytes > 0 {
             self.guest.speaks();
         }
-        if self.port == Port::Nodes && self.received_bytes >= HTTP2_BEGINNING_BYTES {
-            self.guest.settle();
-        }
     }
 
     /// What became of a write. Who does not take an answer is not waited for any longer than who does not ask.
@@ -155,13 +151,14 @@ impl Visitor {
             Poll::Ready(Err(_)) => {}
         }
         self.active = Instant::now();
-        self.settle();
+        self.has_begun = true;
+        self.settle_if_let_in();
         written
     }
 
-    fn settle(&mut self) {
-        if self.port == Port::Clients && !self.is_settled {
-            self.is_settled = true;
+    fn settle_if_let_in(&mut self) {
+        if self.admission.0.load(Ordering::Relaxed) {
+            self.has_begun = true;
             self.guest.settle();
         }
     }
@@ -239,7 +236,8 @@ mod tests {
     async fn the_first_request_of_a_caller_who_was_let_in_can_wait_longer() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let guest = Entrance::of_process().enter(address.ip(), Port::Clients, CancellationToken::new());
+        let door = Entrance::of_process().door();
+        let guest = door.enter(address.ip(), Port::Clients, CancellationToken::new()).await;
         let socket = TcpStream::connect(address).await.unwrap();
         let mut visitor = Visitor::new(socket, guest.unwrap(), Port::Clients);
         let mut task = Context::from_waker(Waker::noop());

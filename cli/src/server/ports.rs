@@ -66,9 +66,15 @@ async fn for_clients(wanted: &ClientListener) -> Result<Option<TcpListener>, Fai
     Ok(None)
 }
 
+/// Connections that the kernel keeps until the node accepts them. When the queue is full, a client tries again only after 1, 3 and 7 s,
+/// which is too late for a health probe. The default is 128.
+const BACKLOG: i32 = 4_096;
+
 async fn listen(address: Address) -> io::Result<TcpListener> {
     let host = if address.host.is_empty() { "0.0.0.0" } else { &address.host };
-    TcpListener::bind((host, address.port)).await
+    let listener = TcpListener::bind((host, address.port)).await?;
+    rustix::net::listen(&listener, BACKLOG)?;
+    Ok(listener)
 }
 
 fn reason(error: &io::Error) -> String {

@@ -38,7 +38,7 @@ pub struct HttpCaller {
     pub principal: Option<Principal>,
     /// Answers on this connection that it has not read.
     pub unread: Arc<Unread>,
-    /// For ports whose requests can wait for long.
+    /// Granted when it is let in.
     pub(super) admission: Admission,
 }
 

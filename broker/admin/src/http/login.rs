@@ -120,6 +120,14 @@ impl Login {
 
     /// Checks what a caller has shown. It is for the port to decide whether one who has shown nothing gets in.
     pub async fn caller(&self, headers: &HeaderMap, from: &HttpCaller) -> Result<Caller, LoginError> {
+        let caller = self.check(headers, from).await?;
+        if caller.is_known {
+            from.admission.grant();
+        }
+        Ok(caller)
+    }
+
+    async fn check(&self, headers: &HeaderMap, from: &HttpCaller) -> Result<Caller, LoginError> {
         let of_connection = || match from.principal.clone() {
             // The connection ends when the certificate does.
             Some(principal) => Caller::known(principal, from.address, None),

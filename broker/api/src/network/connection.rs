@@ -122,16 +122,13 @@ pub(crate) async fn serve(
 ) -> Ending {
     let stopping = guest.leave().clone();
     let opened = tokio::select! {
-        opened = open(socket, peer.ip(), &context) => opened,
+        opened = open(socket, &mut guest, &context) => opened,
         () = stopping.cancelled() => return Ending::Stopping,
     };
     let (mut stream, certified) = match opened {
         Ok(opened) => opened,
         Err(ending) => return ending,
     };
-    if matches!(stream, Stream::Tls(_)) {
-        guest.speaks();
-    }
     let mut client = Client::new(peer, Arc::clone(&context.listener));
     let certificate_ends_at_ms = certified.as_ref().map(|certified| certified.ends_at_ms);
     client.principal = Arc::new(certified.map_or_else(Principal::anonymous, |certified| certified.principal));
@@ -188,7 +185,7 @@ pub(crate) async fn serve(
 /// Does the TLS handshake if the listener needs one, and returns who the client is if it has shown a certificate.
 async fn open(
     socket: TcpStream,
-    address: IpAddr,
+    guest: &mut Guest,
     context: &ConnectionContext,
 ) -> Result<(Stream, Option<CertifiedClient>), Ending> {
     static TURNS: LazyLock<Turns> = LazyLock::new(Turns::for_handshakes);
@@ -196,8 +193,13 @@ async fn open(
     let Some(config) = security.tls() else {
         return Ok((Stream::Plain(socket), None));
     };
-    let (asker, handshake) =
-        (Regulars::of_process().asker(address), TlsAcceptor::from(config).accept(socket));
+    let asker = guest.asker().clone();
+    let handshake = async {
+        // A handshake that has had a turn must outlast those that wait for their first, or in a flood none would ever finish.
+        socket.peek(&mut [0]).await?;
+        guest.speaks();
+        TlsAcceptor::from(config).accept(socket).await
+    };
     let accepted = timeout(TLS_HANDSHAKE_MAX, TURNS.step_by_step(&asker, handshake)).await;
     let stream = match accepted {
         Ok(Ok(stream)) => stream,
@@ -436,7 +438,7 @@ impl Connection {
         if self.authentication.is_done() {
             Asker::new(&self.client.principal, self.address)
         } else {
-            Regulars::of_process().asker(self.address)
+            self.guest.asker().clone()
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ottla_link::log_limit::LogLimit;
 use ottla_security::SecurityProtocol;
-use ottla_security::entrance::{Entrance, Port};
+use ottla_security::entrance::{Door, Entrance, Port};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -106,6 +106,7 @@ impl Listener {
         tasks: TaskTracker,
         stopping: CancellationToken,
     ) {
+        let door = Entrance::of_process().door();
         loop {
             let accepted = tokio::select! {
                 accepted = self.socket.accept() => accepted,
@@ -120,7 +121,7 @@ impl Listener {
                             () = stopping.cancelled() => return,
                         }
                     }
-                    Self::admit(socket, peer, &context, &limits, &tasks, &stopping);
+                    Self::admit((socket, peer), &door, &context, &limits, &tasks, &stopping).await;
                 }
                 Err(error) => {
                     static NOT_ACCEPTED: LogLimit = LogLimit::of_events();
@@ -134,9 +135,9 @@ impl Listener {
         }
     }
 
-    fn admit(
-        socket: TcpStream,
-        peer: SocketAddr,
+    async fn admit(
+        (socket, peer): (TcpStream, SocketAddr),
+        door: &Door,
         context: &Arc<ConnectionContext>,
         limits: &Arc<ConnectionLimits>,
         tasks: &TaskTracker,
@@ -156,7 +157,7 @@ impl Listener {
             tracing::debug!(%peer, %error, "cannot set TCP_NODELAY");
         }
         let port = if limits.is_protected(&context.listener) { Port::Nodes } else { Port::Clients };
-        let Some(guest) = Entrance::of_process().enter(peer.ip(), port, stopping.child_token()) else {
+        let Some(guest) = door.enter(peer.ip(), port, stopping.child_token()).await else {
             return;
         };
         let context = Arc::clone(context);
