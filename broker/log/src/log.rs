@@ -224,7 +224,7 @@ impl Log {
         self.epochs.latest()
     }
 
-    /// Whether every record of another log of the same partition is in this one. A record is known by its offset and leader epoch, and
+    /// Whether every record of another log of the same partition is in this one, or was deleted from it. A record is known by its offset and leader epoch, and
     /// so is everything before it.
     pub fn has_all_of(&self, other: &Self) -> bool {
         let last = other.end_offset() - 1;

@@ -172,7 +172,7 @@ pub(crate) fn load(
         progress.bytes_to_check.fetch_add(unflushed.iter().map(Segment::size).sum(), Ordering::Relaxed);
         let mut recovery =
             Recovery { directory, segments: &mut segments, recovery_point, report: &mut report };
-        epochs_found = recovery.run(options.keeps_damage, progress)?;
+        epochs_found = recovery.run(&list, options.keeps_damage, progress)?;
     }
     let may_have_list = files.has(segment_list::NAME) || files.bases.len() > 1;
     // This comes before the indexes are built: a missing one may be the only sign of lost aborts. If we crash, the next start has to
@@ -219,19 +219,22 @@ impl Recovery<'_> {
     /// Reads every segment that was written to since the recovery point. Returns the leader epochs in them, with their first offsets.
     fn run(
         &mut self,
+        list: &[u8],
         keeps_damage: bool,
         progress: &LoadProgress,
     ) -> Result<Vec<(LeaderEpoch, Offset)>, LogError> {
-        let mut epochs = Vec::new();
+        let (mut epochs, closed) = (Vec::new(), segment_list::closed_segments(list));
         let mut at = index_of(self.segments, self.recovery_point);
         while at < self.segments.len() {
             let segment = &mut self.segments[at];
             let (valid, end, reason) = check_segment(segment, self.report, &mut epochs, progress)?;
             let is_damaged = valid < segment.size();
-            // A segment ends where the next one begins: otherwise its tail was lost, and what is behind does not count. (Only
-            // behind compaction there are gaps, of more offsets than a segment could have lost.)
+            // A segment ends where the next one begins: otherwise its tail was lost, and what is behind does not count. Our compaction
+            // only leaves gaps of more offsets than a segment could have lost. Kafka's leaves any, and only the list can tell.
             let next = self.segments.get(at + 1).map_or(end, Segment::base_offset);
-            let is_cut = is_damaged || next < end || (1..=i64::from(i32::MAX)).contains(&(next - end));
+            let has_lost_tail = (1..=i64::from(i32::MAX)).contains(&(next - end))
+                && !closed.contains(&(self.segments[at].base_offset(), valid, next));
+            let is_cut = is_damaged || next < end || has_lost_tail;
             let is_last = at + 1 >= self.segments.len();
             if keeps_damage && end < self.recovery_point && (is_cut || is_last) {
                 return Err(LogError::Damaged {
@@ -551,7 +554,7 @@ fn check_segment(
             reason = Some(reader.corrupt("the offsets of the batch are out of order".to_owned()).to_string());
             break;
         }
-        // Every entry that an index of the shortest interval has; recovery does not know the topic's setting.
+        // The default of `index.interval.bytes`: recovery does not know the topic's setting.
         segment.note(&header, reader.position(), 4096)?;
         let epoch = LeaderEpoch(header.partition_leader_epoch);
         if epochs.last().is_none_or(|(last, _)| *last < epoch) {

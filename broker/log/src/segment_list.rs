@@ -11,6 +11,7 @@
 //! The name ends with `.deleted` because Apache Kafka, and versions of Ottla without this list, remove such files when they open a log.
 //! They would not update the list when they delete segments.
 
+use std::collections::HashSet;
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
@@ -24,6 +25,8 @@ pub(crate) const NAME: &str = "segment-list.deleted";
 
 /// Bytes of a line: three numbers of 20 digits and a checksum of 8, each followed by a space or the end of the line.
 const LINE_BYTES: usize = 72;
+/// A disk writes so many bytes completely or not at all.
+const SECTOR_BYTES: usize = 512;
 
 /// What the list says of a segment.
 #[derive(Debug, Clone, Copy)]
@@ -108,6 +111,18 @@ pub(crate) fn first_missing(
         }
     }
     Ok(None)
+}
+
+/// Which segments the list shows as closed, each with the size that it had then and the base offset of the next.
+///
+/// Apache Kafka's cleaner leaves gaps between segments. If a file still has this size, a gap behind it is no lost tail.
+pub(crate) fn closed_segments(list: &[u8]) -> HashSet<(Offset, u64, Offset)> {
+    let listed = parse(list);
+    // The line of an empty segment is the same as when it was active. A power failure can keep that old line beside a new next one.
+    let is_sure =
+        |at: usize| listed[at].data_bytes > 0 || !((at + 1) * LINE_BYTES).is_multiple_of(SECTOR_BYTES);
+    let pairs = listed.windows(2).enumerate().filter(|(at, _)| is_sure(*at));
+    pairs.map(|(_, pair)| (pair[0].base_offset, pair[0].data_bytes, pair[1].base_offset)).collect()
 }
 
 /// The first segment whose transaction index has lost entries.

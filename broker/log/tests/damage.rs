@@ -153,6 +153,30 @@ fn a_data_file_that_has_lost_its_end_counts_as_missing() {
     }
 }
 
+/// Apache Kafka's cleaner removes the last batches of a segment, or all of them. Without a checkpoint, recovery reads those segments too.
+#[test]
+fn gaps_that_kafka_has_left_are_kept_and_lost_tails_are_not() {
+    for (kept_batches, is_from_kafka) in [(0, true), (1, true), (0, false), (1, false)] {
+        let root = tempfile::tempdir().unwrap();
+        let all = filled_with(root.path(), small());
+        let data = data_files(root.path());
+        let ((file, base), next) = (&data[1], data[2].1);
+        let bytes = std::fs::read(file).unwrap();
+        std::fs::write(file, &bytes[..kept_batches * transactional(9, 0, b"k", b"v").len()]).unwrap();
+        let gap = base + i64::try_from(kept_batches).unwrap()..next;
+        assert!(!gap.is_empty());
+        if is_from_kafka {
+            std::fs::remove_file(path(root.path()).join("segment-list.deleted")).unwrap();
+            common::open(root.path(), small(), true).close().unwrap();
+        }
+        let options = OpenOptions { keeps_damage: true, ..OpenOptions::default() };
+        let (log, _) = Log::open(&path(root.path()), small(), options).unwrap();
+        let is_left = |offset: &i64| *offset < gap.start || (is_from_kafka && *offset >= gap.end);
+        let left: Vec<_> = all.into_iter().filter(|(offset, ..)| is_left(offset)).collect();
+        assert_eq!(pairs(&log), left, "{kept_batches} {is_from_kafka}");
+    }
+}
+
 /// Without them, consumers with `read_committed` would get aborted records.
 #[test]
 fn lost_transaction_indexes_are_built_again() {
