@@ -69,6 +69,8 @@ acls:
     run(&cluster, "topic create stray").ok().unwrap();
     run(&cluster, "acl add --principal User:mallory --cluster --operation all").ok().unwrap();
     run(&cluster, "topic alter orders --set retention.ms=5 --set segment.ms=60000").ok().unwrap();
+    // A refused command changes nothing.
+    assert!(run(&cluster, "topic alter orders --partitions 1 --set retention.ms=6").ok().is_err());
     let found = run(&cluster, &format!("{apply} --check"));
     assert!(found.stdout.contains("retention.ms: 5 -> 86400000"), "{}", found.stdout);
     assert!(!found.stdout.contains("stray") && !found.stdout.contains("mallory"), "{}", found.stdout);

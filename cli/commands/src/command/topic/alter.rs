@@ -39,8 +39,9 @@ struct Document {
 
 impl Alter {
     pub(super) async fn run(&self, session: &Session, mut admin: Admin) -> anyhow::Result<()> {
-        // The settings first: they are all checked before any is made, and can be taken back.
         if !self.set.is_empty() || !self.unset.is_empty() {
+            // A refused command must change nothing: a shorter retention deletes records at once.
+            self.add_partitions(&mut admin, true).await?;
             let request = AlterConfigsRequest {
                 scope: ConfigScope::Topic.into(),
                 name: self.name.clone(),
@@ -50,19 +51,7 @@ impl Alter {
             };
             admin.alter_configs(request).await?;
         }
-        if let Some(count) = self.partitions {
-            let request = CreatePartitionsRequest {
-                validate_only: false,
-                name: self.name.clone(),
-                count,
-                assignments: Vec::new(),
-            };
-            let mut result = admin.create_partitions(request).await?;
-            if result.error_code != 0 {
-                result.name.clone_from(&self.name);
-                return Err(refusal(&result, "alter").into());
-            }
-        }
+        self.add_partitions(&mut admin, false).await?;
         let document = Document {
             name: self.name.clone(),
             partitions: self.partitions,
@@ -70,5 +59,21 @@ impl Alter {
             unset: self.unset.clone(),
         };
         session.output.done(&document, |document| format!("altered {}", document.name))
+    }
+
+    async fn add_partitions(&self, admin: &mut Admin, validate_only: bool) -> anyhow::Result<()> {
+        let Some(count) = self.partitions else { return Ok(()) };
+        let request = CreatePartitionsRequest {
+            validate_only,
+            name: self.name.clone(),
+            count,
+            assignments: Vec::new(),
+        };
+        let mut result = admin.create_partitions(request).await?;
+        if result.error_code != 0 {
+            result.name.clone_from(&self.name);
+            return Err(refusal(&result, "alter").into());
+        }
+        Ok(())
     }
 }
