@@ -240,6 +240,10 @@ impl FetchSessions {
     }
 
     async fn fetch_once(&self, manager: &ReplicaManager, request: &mut FetchRequest) -> FetchAnswer {
+        if request.replica.is_none() && request.partitions.is_empty() {
+            // Nothing can arrive. A consumer that closes its session sends this, and waits for the answer.
+            request.wait_ms_max = 0;
+        }
         let shell = SessionShell::new(0, request);
         shell.update(request);
         let guard = CloseAtEnd(shell);
@@ -396,7 +400,7 @@ fn look(
     let mut pass = Pass { found: Vec::new(), bytes: 0, is_urgent: false, is_throttled: false };
     let mut without_room = Vec::new();
     let mut files_left = request.reader.files_left();
-    let (mut began, mut used_bytes) = (None, 0);
+    let (mut began, mut used_bytes, mut is_held_back) = (None, 0, false);
     for count in 1..=inner.session.active_count() {
         let Some(slot) = inner.session.take_active() else { break };
         if count % LOOKS_PER_CLOCK_READ == 0
@@ -420,6 +424,7 @@ fn look(
         if result.is_throttled || has_not_fit {
             without_room.push(slot);
         }
+        is_held_back |= has_not_fit || result.is_cut_short();
         pass.is_throttled |= result.is_throttled && request.replica.is_none();
         let said = summary(&result);
         if inner.session.has_news(slot, &said) {
@@ -429,8 +434,8 @@ fn look(
             pass.found.push((slot, result));
         }
     }
-    // Waiting would bring no more.
-    pass.is_urgent |= files_left == 0 && pass.bytes > 0;
+    // The reader is behind, and waiting would bring no more. An answer has whole batches only, so it may never reach `bytes_min`.
+    pass.is_urgent |= (files_left == 0 || is_held_back) && pass.bytes > 0;
     inner.session.put_back(&without_room);
     Some(pass)
 }

@@ -185,7 +185,7 @@ impl<'a> Fetching<'a> {
                 continue;
             };
             let result = read(&replica, machine.next_fetch_offset(), settings.isolation, fetch.bytes_max);
-            if result.error != ErrorCode::None {
+            if result.error != ErrorCode::None || result.is_cut_short() {
                 return true;
             }
             bytes += result.slice.map_or(0, |slice| slice.length);

@@ -88,11 +88,18 @@ pub struct FetchResult {
     pub is_throttled: bool,
     /// The reader may see records at its offset, whether or not they fit into this answer.
     pub has_records: bool,
+    /// The reader may see the records before this offset.
+    pub visible_end: Offset,
     /// With an error about leadership: the leader and its epoch, -1 where not known.
     pub current_leader: Option<(BrokerId, LeaderEpoch)>,
 }
 
 impl FetchResult {
+    /// A size limit or the end of a segment has kept records out of the slice. Waiting would not make it longer.
+    pub fn is_cut_short(&self) -> bool {
+        self.slice.as_ref().is_some_and(|slice| slice.next_offset_max < self.visible_end)
+    }
+
     /// An error without more.
     pub fn refused(error: ErrorCode) -> Self {
         Self {
@@ -107,6 +114,7 @@ impl FetchResult {
             preferred_read_replica: BrokerId::NONE,
             is_throttled: false,
             has_records: false,
+            visible_end: Offset::UNKNOWN,
             current_leader: None,
         }
     }
@@ -298,7 +306,7 @@ impl Reader<'_> {
             result.preferred_read_replica = fetch.preferred_read_replica;
             return Ok(result);
         }
-        result.has_records = fetch.offset < end;
+        (result.has_records, result.visible_end) = (fetch.offset < end, end);
         if !result.has_records || (fetch.bytes_max == 0 && !fetch.at_least_one_batch) {
             result.aborted = (fetch.isolation == Isolation::ReadCommitted).then(Vec::new);
             return Ok(result);

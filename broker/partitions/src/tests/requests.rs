@@ -628,3 +628,33 @@ async fn a_follower_that_is_behind_with_one_users_partitions_copies_anothers_at_
     let added_again = FetchRequest { forgotten: (0..100).map(key).collect(), ..request((id, 2), &all) };
     assert!(indexes(&fetch(added_again).await).contains(&(99, true)));
 }
+
+#[tokio::test]
+async fn a_consumer_that_closes_its_session_does_not_wait() {
+    let node = node(&[1]);
+    let id = node.sessions.fetch(&node.manager, request((0, 0), &[(0, 0)])).await.session_id;
+    let closing = FetchRequest { wait_ms_max: 600_000, bytes_min: 1, ..request((id, -1), &[]) };
+    let answer = tokio::time::timeout(Duration::from_secs(60), node.sessions.fetch(&node.manager, closing));
+    assert_eq!((answer.await.unwrap().session_id, node.sessions.counts().0), (0, 0));
+}
+
+#[tokio::test]
+async fn a_consumer_that_is_behind_does_not_wait_for_bytes_that_cannot_fit() {
+    let node = node(&[1]);
+    for partition in [0, 0, 0, 1] {
+        node.produce(partition);
+    }
+    let limit = batch().len() * 3 / 2;
+    let answers_at_once = async |asked: &[(i32, i64)]| {
+        let waiting = FetchRequest {
+            wait_ms_max: 600_000,
+            bytes_min: limit,
+            bytes_max: limit,
+            ..request((0, -1), asked)
+        };
+        futures_util::FutureExt::now_or_never(node.sessions.fetch(&node.manager, waiting)).is_some()
+    };
+    assert!(answers_at_once(&[(0, 0)]).await, "more of the same partition");
+    assert!(answers_at_once(&[(0, 2), (1, 0)]).await, "more of another");
+    assert!(!answers_at_once(&[(0, 2)]).await, "it has everything");
+}
