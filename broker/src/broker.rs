@@ -231,7 +231,7 @@ impl Broker {
                     tokio::time::sleep(LAST_SHUTDOWN_MAX).await;
                 };
                 tokio::select! {
-                    moved = tokio::time::timeout(CONTROLLED_SHUTDOWN_MAX, moved) => moved.is_ok(),
+                    moved = tokio::time::timeout(CONTROLLED_SHUTDOWN_MAX, moved) => matches!(moved, Ok(Ok(_))),
                     () = is_last => false,
                 }
             };

@@ -15,6 +15,7 @@ use ottla_coordinator::group::{Append, CoordinatorRecord, Now, RequestToken, Tic
 use ottla_ids::Offset;
 use ottla_link::Clock;
 use ottla_link::Lock;
+use ottla_link::alarm::sleep_until;
 use ottla_link::log_limit::LogLimit;
 use ottla_link::simulation::{Rule, is_off};
 use ottla_metadata::image::LeaderEpoch;
@@ -90,7 +91,7 @@ pub trait Coordinator: Machine + Sized {
     /// All records of an append count.
     fn committed(&mut self, now: Now, ticket: Ticket, effects: &mut Self::Effects);
 
-    /// The records of an append are not in the log.
+    /// An append was refused, or the leadership ended before its commit.
     fn failed(&mut self, now: Now, ticket: Ticket, error: ErrorCode, effects: &mut Self::Effects);
 
     /// Clients must not wait for an append any longer. It may still be committed.
@@ -524,13 +525,6 @@ impl<C: Coordinator> Shard<C> {
 /// Waits for the reply to a request that [`Shard::request`] has begun or refused.
 pub async fn reply_of<R>(begun: Result<oneshot::Receiver<R>, ErrorCode>) -> Result<R, ErrorCode> {
     begun?.await.map_err(|_| ErrorCode::NotCoordinator)
-}
-
-async fn sleep_until(time: Option<Instant>) {
-    match time {
-        Some(time) => tokio::time::sleep_until(time).await,
-        None => std::future::pending().await,
-    }
 }
 
 fn apply<C: Coordinator>(

@@ -38,7 +38,7 @@ pub(super) fn handle(
             Ok(Err(refusal)) => return ShareGroupDescription::refused(group_id, &refusal),
             Err(code) => return refused(group_id, code),
         };
-        // Who may see a group may not see of which topics it reads.
+        // The right to describe a group does not include its topics.
         let mut topics = group.members.iter().flat_map(|member| &member.assignment.topic_partitions);
         let seen = topics.all(|topic| access.sees_topic(Operation::Describe, &topic.topic_name));
         if !seen {

@@ -15,6 +15,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::alarm::sleep_until;
 use ottla_metadata::apply::ApplyError;
 use ottla_metadata::image::{LogIndex, MetadataDelta, MetadataImage};
 use ottla_proto::controller as proto;
@@ -187,13 +188,6 @@ impl Avoided {
             _ => AVOIDED_AFTER_BREAK,
         };
         Self { endpoint, until: now + pause, pause }
-    }
-}
-
-async fn sleep_until(time: Option<Instant>) {
-    match time {
-        Some(time) => tokio::time::sleep_until(time).await,
-        None => std::future::pending().await,
     }
 }
 

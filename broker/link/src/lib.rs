@@ -11,6 +11,7 @@
 //! | [`producer_ids`] | producer ids from blocks that the controller allocates |
 //! | `directory_states` | the log directories that the broker reports |
 //! | `status`, `measures` | whether the node is ready, and what is counted for its metrics |
+//! | [`alarm`] | waits for a time that may not be set |
 //! | `throttle` | limits bytes per second |
 //! | [`control_runtime`] | threads for what must never wait: Raft, the session, health checks |
 //! | `lock` | a lock that does not hold up other tasks |
@@ -19,6 +20,7 @@
 //!
 //! Every other part of a broker can use this crate. It knows none of them.
 
+pub mod alarm;
 mod channel;
 mod client;
 pub mod control_runtime;

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use futures_util::future::{Fuse, FusedFuture};
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
+use ottla_link::alarm::sleep_until;
 use ottla_link::control_runtime::aside;
 use ottla_security::entrance::Guest;
 use ottla_security::holdings::Holding;
@@ -418,6 +419,8 @@ impl Connection {
         }
         if let Some(reason) = response.close {
             self.refusal = Some(Refusal { due: Instant::now(), response: None, reason });
+            // The client would take the next answer for this one.
+            (self.waiting, self.waiting_bytes) = (FuturesOrdered::new(), 0);
             return;
         }
         self.outbox.push(response, charge);
@@ -669,12 +672,5 @@ impl Connection {
             self.push(arrived, Some(now));
         }
         self.exclusive = false;
-    }
-}
-
-async fn sleep_until(time: Option<Instant>) {
-    match time {
-        Some(time) => tokio::time::sleep_until(time).await,
-        None => std::future::pending().await,
     }
 }

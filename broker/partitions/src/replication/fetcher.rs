@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_ids::{BrokerId, LeaderEpoch, Offset};
+use ottla_link::alarm::sleep_until;
 use ottla_link::control_runtime::aside_if_many;
 use ottla_link::log_limit::LogLimit;
 use ottla_replica::follower::EpochEnd;
@@ -606,11 +607,4 @@ fn throttled_until(manager: &ReplicaManager, now: Instant) -> Option<Instant> {
     let (throttle, now_ms) = (&shared.throttles.follower, shared.grant.clock().monotonic_ms());
     let wait_ms = throttle.due_ms().saturating_sub(now_ms).min(THROTTLE_CHECK_MS);
     throttle.is_exceeded(now_ms).then(|| now + Duration::from_millis(wait_ms.max(1)))
-}
-
-async fn sleep_until(until: Option<Instant>) {
-    match until {
-        Some(until) => tokio::time::sleep_until(until).await,
-        None => std::future::pending().await,
-    }
 }
