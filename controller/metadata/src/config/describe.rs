@@ -51,6 +51,13 @@ impl Description {
         }
     }
 
+    /// Drops the stronger synonyms, as Kafka does, so that the source is that of the property's own value. Otherwise a dynamic
+    /// `log.retention.ms` would make `log.retention.hours` look dynamic, and tools would try to write it back.
+    fn begin_at_own_name(&mut self) {
+        let own = self.synonyms.iter().position(|(name, ..)| name == self.found.name);
+        self.synonyms.drain(..own.unwrap_or(self.synonyms.len()));
+    }
+
     fn finish(self, name: &str, value: Option<&str>, read_only: bool) -> DescribedConfig {
         let found = self.found;
         DescribedConfig {
@@ -93,7 +100,7 @@ pub fn describe_topic(
         .collect()
 }
 
-/// Every property of a broker, and those that its file gives a single listener.
+/// Every property of a broker, and those that are set for a single listener.
 pub fn describe_broker(
     image: &MetadataImage,
     properties: &BTreeMap<String, String>,
@@ -115,6 +122,9 @@ pub fn describe_broker(
             }
             let mut description = Description::new(found);
             description.say_layers(layers, &synonyms);
+            if !is_alias {
+                description.begin_at_own_name();
+            }
             Some(description.finish(found.name, value.as_deref(), found.mode == UpdateMode::ReadOnly))
         })
         .collect();

@@ -97,7 +97,23 @@ fn synonyms_keep_their_own_units_and_the_value_has_the_topics() {
         [("log.retention.hours", Some("24"), 4), ("log.retention.hours", Some("168"), 5)]
     );
     let described = find(describe_broker(&image(&[]), &file, 1), "log.retention.ms");
-    assert_eq!((described.value, described.source, described.synonyms.len()), (None, 4, 2));
+    assert_eq!((described.value, described.source, described.synonyms.len()), (None, 5, 0));
+}
+
+#[test]
+fn a_dynamic_setting_does_not_make_its_synonyms_look_dynamic() {
+    let names = ["log.flush.interval.ms", "log.retention.ms", "log.roll.jitter.ms", "log.roll.ms"];
+    let set = names.map(|name| (name, "9"));
+    let file = values(&[("log.retention.hours", "24")]);
+    for (resource, source) in [("1", 2), ("", 3)] {
+        let all = describe_broker(&image(&[(ResourceType::Broker, resource, &set)]), &file, 1);
+        let dynamic: Vec<&str> =
+            all.iter().filter(|one| one.source == source).map(|one| &*one.name).collect();
+        assert_eq!(dynamic, names);
+        let hours = [("log.retention.hours", Some("24"), 4), ("log.retention.hours", Some("168"), 5)];
+        assert_eq!(says(&find(all.clone(), "log.retention.hours")), hours);
+        assert_eq!(says(&find(all, "log.retention.ms"))[1..], hours);
+    }
 }
 
 #[test]
@@ -111,7 +127,7 @@ fn a_dynamic_retention_goes_before_any_unit_of_the_file() {
 fn flushes_fall_back_to_the_scheduler() {
     let file = values(&[("log.flush.scheduler.interval.ms", "77")]);
     assert_eq!(TopicConfig::effective(&image(&[]), &file, 1, "t").flush_ms, 77);
-    let described = find(describe_broker(&image(&[]), &file, 1), "log.flush.interval.ms");
+    let described = find(describe_topic(&image(&[]), &file, 1, "t"), "flush.ms");
     assert_eq!(says(&described)[0], ("log.flush.scheduler.interval.ms", Some("77"), 4));
     let both = values(&[("log.flush.scheduler.interval.ms", "77"), ("log.flush.interval.ms", "66")]);
     assert_eq!(TopicConfig::effective(&image(&[]), &both, 1, "t").flush_ms, 66);
