@@ -57,7 +57,12 @@ pub(crate) async fn describe(
     let mut answered = true;
     if let Some(id) = other {
         match console.of_broker(id).await? {
-            Some(told) => configs = told,
+            Some(told) => {
+                // The broker leaves out the throttle rates that are not set, but the page needs a row to edit.
+                let is_told = |name: &str| told.iter().any(|one| one.name == name);
+                configs.retain(|one| config::is_dynamic_only(&one.name) && !is_told(&one.name));
+                configs.extend(told);
+            }
             None => {
                 // What its property file says is not known: defaults in its place would be a guess.
                 answered = false;

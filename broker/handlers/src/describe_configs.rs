@@ -108,7 +108,7 @@ fn describe(
         Ok(ResourceType::Broker) => {
             let own = context.options.node_id;
             match BrokerId::named(name) {
-                Some(id) if id.0 == own => Ok(config::describe_broker(image, properties, own)),
+                Some(id) if id.0 == own => Ok(config::describe_broker_as_kafka(image, properties, own)),
                 Some(id) => Err((
                     ErrorCode::InvalidRequest,
                     format!("Unexpected broker id, expected {own} or empty string, but received {id}"),

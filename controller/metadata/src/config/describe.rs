@@ -150,6 +150,28 @@ pub fn describe_broker(
     described
 }
 
+/// Whether Kafka knows a broker's property only as a dynamic setting, without a default.
+pub fn is_dynamic_only(name: &str) -> bool {
+    matches!(
+        name,
+        "follower.replication.throttled.rate"
+            | "leader.replication.throttled.rate"
+            | "replica.alter.log.dirs.io.max.bytes.per.second"
+    )
+}
+
+/// As [`describe_broker`], for Kafka's clients: a throttle rate is listed only while it is set. Cruise Control deletes a rate, and then
+/// waits until it is gone from this list.
+pub fn describe_broker_as_kafka(
+    image: &MetadataImage,
+    properties: &BTreeMap<String, String>,
+    broker_id: i32,
+) -> Vec<DescribedConfig> {
+    let mut described = describe_broker(image, properties, broker_id);
+    described.retain(|one| one.source != ConfigSource::DefaultConfig.code() || !is_dynamic_only(&one.name));
+    described
+}
+
 /// What is set for all brokers while they run, and nothing else.
 pub fn describe_cluster_default(image: &MetadataImage) -> Vec<DescribedConfig> {
     described_as_set(

@@ -20,8 +20,8 @@ use std::sync::LazyLock;
 pub(crate) use agreed::first_values;
 pub use agreed::overruled;
 pub use describe::{
-    DescribedConfig, describe_broker, describe_client_metrics, describe_cluster_default, describe_group,
-    describe_topic, list_config_resources,
+    DescribedConfig, describe_broker, describe_broker_as_kafka, describe_client_metrics,
+    describe_cluster_default, describe_group, describe_topic, is_dynamic_only, list_config_resources,
 };
 pub use node::{assignors, get_bool, get_f64, get_i32, get_i64, get_list, get_string, node_value};
 use ottla_proto::metadata::ResourceType;

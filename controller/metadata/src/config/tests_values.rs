@@ -258,6 +258,24 @@ fn internal_properties_are_described_only_when_set() {
 }
 
 #[test]
+fn kafkas_clients_see_a_throttle_rate_only_while_it_is_set() {
+    let (bare, file) = (image(&[]), Values::new());
+    for name in [
+        "follower.replication.throttled.rate",
+        "leader.replication.throttled.rate",
+        "replica.alter.log.dirs.io.max.bytes.per.second",
+    ] {
+        assert!(describe_broker_as_kafka(&bare, &file, 1).iter().all(|one| one.name != name), "{name}");
+        assert_eq!(find(describe_broker(&bare, &file, 1), name).source, 5);
+        for (resource, source) in [("1", 2), ("", 3)] {
+            let set = image(&[(ResourceType::Broker, resource, &[(name, "7")])]);
+            let described = find(describe_broker_as_kafka(&set, &file, 1), name);
+            assert_eq!((described.value.as_deref(), described.source), (Some("7"), source));
+        }
+    }
+}
+
+#[test]
 fn only_what_is_set_for_the_cluster_is_its_default() {
     assert_eq!(describe_cluster_default(&image(&[])), []);
     let described = describe_cluster_default(&image(&[
