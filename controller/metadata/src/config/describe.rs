@@ -131,6 +131,7 @@ pub fn describe_broker(
     // What single listeners have for themselves has no default and no other names.
     let layers = [
         (image.config(ResourceType::Broker, &broker_id.to_string()), ConfigSource::DynamicBrokerConfig),
+        (image.config(ResourceType::Broker, ""), ConfigSource::DynamicDefaultBrokerConfig),
         (Some(properties), ConfigSource::StaticBrokerConfig),
     ];
     let mut single: BTreeMap<&str, Description> = BTreeMap::new();

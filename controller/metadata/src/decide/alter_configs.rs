@@ -430,7 +430,7 @@ impl Target<'_> {
                 ),
             );
         }
-        if is_default && (definition.mode == UpdateMode::PerBroker || name.starts_with("listener.name.")) {
+        if is_default && definition.mode == UpdateMode::PerBroker {
             return refuse(
                 ErrorCode::InvalidRequest,
                 format!("'{name}' can only be set for individual brokers, not for the whole cluster"),

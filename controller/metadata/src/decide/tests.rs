@@ -465,6 +465,25 @@ fn a_broker_has_one_name() {
 }
 
 #[test]
+fn throttle_rates_and_limits_of_listeners_can_be_set_for_all_brokers() {
+    let file = BTreeMap::new();
+    for name in [
+        "follower.replication.throttled.rate",
+        "leader.replication.throttled.rate",
+        "replica.alter.log.dirs.io.max.bytes.per.second",
+        "listener.name.a.max.connections",
+        "listener.name.a.max.connection.creation.rate",
+        "listener.name.a.num.network.threads",
+    ] {
+        let (answer, image) = alter(&three(), ResourceType::Broker, "", false, &[(SET, name, Some("4"))]);
+        assert_eq!(answer, ErrorCode::None, "{name}");
+        assert_eq!(crate::config::broker_value(&image, &file, Some(1), name), Some("4"));
+        let described = crate::config::describe_broker(&image, &file, 1);
+        assert!(described.iter().any(|one| one.name == name && one.source == 3), "{name}");
+    }
+}
+
+#[test]
 fn who_replaces_all_settings_does_not_give_old_records_up() {
     let broker = |image: &MetadataImage, replace_all, changes: &[(i32, &str, Option<&str>)]| {
         let (answer, image) = alter(image, ResourceType::Broker, "", replace_all, changes);
