@@ -345,20 +345,16 @@ impl Target<'_> {
         let operation = proto::ConfigOperation::try_from(change.operation).map_err(|_| {
             Refusal::new(ErrorCode::UnknownServerError, format!("unknown operation {}", change.operation))
         })?;
+        if operation == Delete {
+            // As in Kafka, any name can be deleted: also one that cannot be set here, or that another version left.
+            values.remove(&change.name);
+            return Ok(());
+        }
         let Some(definition) = config::definition(self.kind, &change.name) else {
-            if operation == Delete {
-                // What an older or newer version left can be taken away.
-                values.remove(&change.name);
-                return Ok(());
-            }
             return Err(self.invalid(config::unknown_name(self.kind, &change.name, &mut used.unknown_names)));
         };
         if self.kind == ConfigKind::Broker {
-            self.check_mode(definition, &change.name, operation)?;
-        }
-        if operation == Delete {
-            values.remove(&change.name);
-            return Ok(());
+            self.check_mode(definition, &change.name)?;
         }
         let given = change.value.as_deref().ok_or_else(|| {
             Refusal::new(ErrorCode::InvalidRequest, format!("'{}' has no value", change.name))
@@ -413,16 +409,11 @@ impl Target<'_> {
         BrokerId::named(self.name).map(|id| id.0)
     }
 
-    fn check_mode(
-        self,
-        definition: &ConfigDefinition,
-        name: &str,
-        operation: proto::ConfigOperation,
-    ) -> Result<(), Refusal> {
+    /// Whether a broker's property can be set on this resource.
+    fn check_mode(self, definition: &ConfigDefinition, name: &str) -> Result<(), Refusal> {
         let refuse = |code, message: String| Err(Refusal::new(code, message));
         let is_default = self.name.is_empty();
-        let is_removal = operation == proto::ConfigOperation::Delete;
-        if definition.mode == UpdateMode::ReadOnly || (definition.decides_on_logins() && !is_removal) {
+        if definition.mode == UpdateMode::ReadOnly || definition.decides_on_logins() {
             return refuse(
                 ErrorCode::InvalidRequest,
                 format!(
@@ -436,7 +427,7 @@ impl Target<'_> {
                 format!("'{name}' can only be set for individual brokers, not for the whole cluster"),
             );
         }
-        if definition.sensitive && !is_removal {
+        if definition.sensitive {
             return refuse(
                 ErrorCode::InvalidRequest,
                 format!(
@@ -444,7 +435,7 @@ impl Target<'_> {
                 ),
             );
         }
-        if definition.name == MIN_ISR && !is_default && !is_removal {
+        if definition.name == MIN_ISR && !is_default {
             return refuse(
                 ErrorCode::InvalidConfig,
                 format!(

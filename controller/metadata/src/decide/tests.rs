@@ -484,6 +484,16 @@ fn throttle_rates_and_limits_of_listeners_can_be_set_for_all_brokers() {
 }
 
 #[test]
+fn deleting_a_setting_that_cannot_be_set_does_nothing() {
+    let image = three();
+    for (broker, name) in [("1", "num.partitions"), ("", "num.partitions"), ("", "cordoned.log.dirs")] {
+        let (answer, after) = alter(&image, ResourceType::Broker, broker, false, &[(DELETE, name, None)]);
+        assert_eq!(answer, ErrorCode::None, "{name}");
+        assert_eq!(after, image);
+    }
+}
+
+#[test]
 fn who_replaces_all_settings_does_not_give_old_records_up() {
     let broker = |image: &MetadataImage, replace_all, changes: &[(i32, &str, Option<&str>)]| {
         let (answer, image) = alter(image, ResourceType::Broker, "", replace_all, changes);
