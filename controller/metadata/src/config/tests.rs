@@ -159,6 +159,9 @@ fn throttled_replicas_are_pairs_or_a_star() {
     for right in ["*", "", "0:1", "0:1,12:3"] {
         assert_eq!(topic("leader.replication.throttled.replicas", right).unwrap(), right);
     }
+    for with_empty in [",0:1", "0:1,", " , 0:1,,"] {
+        assert_eq!(topic("leader.replication.throttled.replicas", with_empty).unwrap(), "0:1");
+    }
     for wrong in ["*,0:1", "0", "0:", ":1", "a:1", "0:1:2", "-1:2", "0:99999999999"] {
         assert!(topic("leader.replication.throttled.replicas", wrong).is_err(), "{wrong}");
     }

@@ -240,6 +240,8 @@ fn check(found: &ConfigDefinition, value: &str) -> Result<String, String> {
             let items: Vec<&str> = match &found.rule {
                 // If there are more items than names, one of them is wrong, and we need not sort a million others.
                 Rule::OneOf(names) => all.filter(|item| seen.insert(*item)).take(names.len() + 1).collect(),
+                // Kafka allows empty items here, which scripts write when they add to an empty list.
+                Rule::ThrottledReplicas => all.filter(|item| !item.is_empty()).collect(),
                 _ => all.collect(),
             };
             if items.contains(&"") {
