@@ -17,8 +17,8 @@ use crate::quotas::{
 
 /// How far a value may lie from a whole number and still be one.
 const WHOLE_TOLERANCE: f64 = 1e-6;
-/// The first number that 64 signed bits do not hold.
-const LONG_END: f64 = 9_223_372_036_854_775_808.0;
+/// Java's `Long.MAX_VALUE`, which tools send for "no limit". As a double, it is rounded up to 2^63.
+const LONG_MAX: f64 = 9_223_372_036_854_775_808.0;
 
 pub(super) fn decide(
     situation: Situation<'_>,
@@ -93,14 +93,14 @@ fn checked(key: &str, value: f64) -> Result<f64, String> {
     }
     let limit = match key {
         REQUEST_PERCENTAGE | CONTROLLER_MUTATION_RATE => return Ok(value),
-        CONNECTION_CREATION_RATE => f64::from(i32::MAX) + 1.0,
-        _ => LONG_END,
+        CONNECTION_CREATION_RATE => f64::from(i32::MAX),
+        _ => LONG_MAX,
     };
     let whole = value.round();
     if (value - whole).abs() > WHOLE_TOLERANCE || whole < 1.0 {
         return Err(format!("{key} must be a whole number"));
     }
-    if whole >= limit {
+    if whole > limit {
         return Err(format!("Proposed value for {key} is too large"));
     }
     Ok(whole)

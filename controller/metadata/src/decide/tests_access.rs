@@ -50,6 +50,14 @@ fn limited(image: &MetadataImage, entity: &[Part<'_>], value: f64) -> MetadataIm
     image
 }
 
+#[test]
+fn the_greatest_long_is_a_byte_rate() {
+    let (entity, greatest) = ([("user", Some("u"))], i64::MAX as f64);
+    let image = limited(&three(), &entity, greatest);
+    let above = [("producer_byte_rate", Some(greatest * (1.0 + f64::EPSILON)))];
+    assert_eq!(quota(&image, &entity, &above, false).0, ErrorCode::InvalidRequest);
+}
+
 const EIGHT: [&[Part<'static>]; 8] = [
     &[("user", Some("u")), ("client-id", Some("c"))],
     &[("user", Some("u")), ("client-id", None)],
