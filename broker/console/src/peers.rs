@@ -33,8 +33,8 @@ pub(crate) fn caller() -> Asker {
     CALLER.try_with(Asker::clone).unwrap_or_default()
 }
 
-/// By broker, each with the address that it leads to.
-type Idle = HashMap<i32, Vec<(String, Peer)>>;
+/// By broker.
+type Idle = HashMap<i32, Vec<Peer>>;
 
 /// The connections that are not in use.
 #[derive(Debug, Default, Clone)]
@@ -78,36 +78,35 @@ impl Peers {
         request: &R,
         version: i16,
     ) -> Result<R::Response, AskError> {
-        let (host, port) =
+        let endpoint =
             context.replicas.broker_endpoint(BrokerId(broker)).ok_or(AskError::Unreachable(broker))?;
-        let address = format!("{host}:{port}");
-        if let Some(mut peer) = self.take(broker, &address)
+        if let Some(mut peer) = self.take(broker, &endpoint)
             && let Ok(answer) = peer.call(request, version).await
         {
-            self.give_back(broker, address, peer);
+            self.give_back(broker, peer);
             return Ok(answer);
         }
         let client_id = format!("broker-{}-console", context.options.node_id);
         let security = &context.replicas.shared().options.peer_security;
+        let (host, port) = endpoint;
         let mut peer = Peer::connect(&host, port, &client_id, TIMEOUT, security).await?;
         let answer = peer.call(request, version).await?;
-        self.give_back(broker, address, peer);
+        self.give_back(broker, peer);
         Ok(answer)
     }
 
-    fn take(&self, broker: i32, address: &str) -> Option<Peer> {
+    fn take(&self, broker: i32, endpoint: &(String, u16)) -> Option<Peer> {
         let mut idle = self.idle.lock();
         let peers = idle.get_mut(&broker)?;
-        // A broker that has moved is not where these lead.
-        peers.retain(|(to, _)| to == address);
-        peers.pop().map(|(_, peer)| peer)
+        peers.retain(|peer| peer.is_to(Some(endpoint)));
+        peers.pop()
     }
 
-    fn give_back(&self, broker: i32, address: String, peer: Peer) {
+    fn give_back(&self, broker: i32, peer: Peer) {
         let mut idle = self.idle.lock();
         let peers = idle.entry(broker).or_default();
         if peers.len() < IDLE_MAX {
-            peers.push((address, peer));
+            peers.push(peer);
         }
     }
 }

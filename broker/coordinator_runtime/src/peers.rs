@@ -113,8 +113,9 @@ impl Peers {
     ) -> Result<R::Response, PeersError> {
         let _place = self.place(client, broker).await?;
         let version = *R::KEY.versions().end();
-        if let Some(mut peer) = self.take(broker)
-            && let Ok(answer) = peer.call(request, version).await
+        if let Some(mut peer) = self.take(replicas, broker)
+            && let Ok(answer) =
+                peer.call(request, version).await.inspect_err(|error| self.close_older(broker, error))
         {
             self.keep(broker, peer);
             return Ok(answer);
@@ -135,11 +136,14 @@ impl Peers {
         read: impl FnOnce(&mut Decoder) -> Decoded<T>,
     ) -> Result<T, PeersError> {
         let _place = self.place(client, broker).await?;
-        let mut peer = match self.take(broker) {
+        let mut peer = match self.take(replicas, broker) {
             Some(peer) => peer,
             None => self.connect(replicas, broker).await?,
         };
-        let answer = peer.call_broker(request, read).await.inspect_err(|error| self.log(broker, error))?;
+        let answer = peer.call_broker(request, read).await.inspect_err(|error| {
+            self.close_older(broker, error);
+            self.log(broker, error);
+        })?;
         self.keep(broker, peer);
         Ok(answer)
     }
@@ -177,9 +181,21 @@ impl Peers {
         place.inspect_err(|error| self.log(broker, error))
     }
 
-    fn take(&self, broker: i32) -> Option<Peer> {
+    fn take(&self, replicas: &ReplicaManager, broker: i32) -> Option<Peer> {
+        let endpoint = replicas.broker_endpoint(BrokerId(broker));
         let next = || self.idle.lock().get_mut(&broker).and_then(VecDeque::pop_back);
-        std::iter::from_fn(next).find_map(|(mut peer, _)| peer.is_open().then_some(peer))
+        std::iter::from_fn(next)
+            .find_map(|(mut peer, _)| (peer.is_to(endpoint.as_ref()) && peer.is_open()).then_some(peer))
+    }
+
+    /// After a timeout, closes the connections that were idle all that time. A proxy that has silently dropped one has probably dropped
+    /// them all, and each would cost another timeout.
+    fn close_older(&self, broker: i32, error: &PeerError) {
+        if matches!(error, PeerError::Timeout { .. })
+            && let Some(kept) = self.idle.lock().get_mut(&broker)
+        {
+            kept.retain(|(_, used_at)| used_at.elapsed() < self.timeout);
+        }
     }
 
     fn take_used_since(&self, broker: i32, since: Instant) -> Option<Peer> {
@@ -193,10 +209,13 @@ impl Peers {
     async fn connect(&self, replicas: &ReplicaManager, broker: i32) -> Result<Peer, PeersError> {
         let asked_at = Instant::now();
         let _opening = self.opening(broker).await?;
-        if let Some(peer) = self.take_used_since(broker, asked_at) {
+        let endpoint = replicas.broker_endpoint(BrokerId(broker));
+        if let Some(peer) =
+            self.take_used_since(broker, asked_at).filter(|peer| peer.is_to(endpoint.as_ref()))
+        {
             return Ok(peer);
         }
-        let (host, port) = replicas.broker_endpoint(BrokerId(broker)).ok_or(PeersError::NoAddress(broker))?;
+        let (host, port) = endpoint.ok_or(PeersError::NoAddress(broker))?;
         self.forget_removed(replicas);
         let security = &replicas.shared().options.peer_security;
         let connected = Peer::connect(&host, port, self.client_id, self.timeout, security).await;
@@ -291,13 +310,44 @@ mod tests {
         assert!(matches!(ask(&bob).await, Err(PeersError::NoAddress(98))));
     }
 
+    /// Gives broker 2 a new address, where connections are accepted and never answered.
+    fn listen(replicas: &ReplicaManager) -> std::net::TcpListener {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = listener.local_addr().unwrap().port();
+        replicas.apply_image(&ottla_test_images::image(port, 1, 1, (5, 0), &[1, 2]), None);
+        listener
+    }
+
+    #[tokio::test]
+    async fn a_connection_to_the_former_address_of_a_broker_is_not_used() {
+        let directory = tempfile::tempdir().unwrap();
+        let (replicas, _grant) = crate::test_replicas::led(directory.path());
+        let (peers, _former) = (Peers::new("test", Duration::from_secs(60)), listen(&replicas));
+        peers.keep(2, peers.connect(&replicas, 2).await.unwrap());
+        peers.keep(2, peers.take(&replicas, 2).unwrap());
+        let _corrected = listen(&replicas);
+        assert!(peers.take(&replicas, 2).is_none());
+    }
+
+    #[tokio::test]
+    async fn silent_connections_cost_only_one_timeout() {
+        let directory = tempfile::tempdir().unwrap();
+        let (replicas, _grant) = crate::test_replicas::led(directory.path());
+        let (peers, _listener) = (Peers::new("test", Duration::from_millis(200)), listen(&replicas));
+        for _ in 0..3 {
+            peers.keep(2, peers.connect(&replicas, 2).await.unwrap());
+        }
+        let request = ReadTierIndexes { questions: bytes::Bytes::new() };
+        let answer = peers.ask_once(None, &replicas, 2, &request, |_| Ok(())).await;
+        assert!(matches!(answer, Err(PeersError::Peer(PeerError::Timeout { .. }))), "{answer:?}");
+        assert!(peers.take(&replicas, 2).is_none());
+    }
+
     #[tokio::test]
     async fn connections_to_a_broker_that_has_left_the_cluster_are_closed() {
         let directory = tempfile::tempdir().unwrap();
         let (replicas, _grant) = crate::test_replicas::led(directory.path());
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let port = listener.local_addr().unwrap().port();
-        replicas.apply_image(&ottla_test_images::image(port, 1, 1, (5, 0), &[1, 2]), None);
+        let _listener = listen(&replicas);
         let peers = Peers::new("test", Duration::from_secs(60));
         for broker in [2, 98] {
             drop((peers.place(None, broker).await.unwrap(), peers.opening(broker).await.unwrap()));

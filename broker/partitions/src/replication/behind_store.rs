@@ -63,7 +63,7 @@ impl BehindStore {
     /// Sends the questions of the partitions that [`Self::take_turns`] has given.
     pub(super) fn ask(&mut self, manager: Arc<ReplicaManager>, leader: BrokerId, asking: Vec<Asking>) {
         self.asked = asking.iter().map(|(partition, _)| partition.id()).collect();
-        let open = self.peer.take();
+        let open = self.peer.take().filter(|peer| peer.is_to(manager.broker_endpoint(leader).as_ref()));
         self.request.spawn(async move {
             let answers = async {
                 let mut peer = match open {

@@ -183,7 +183,7 @@ impl Fetcher {
         Duration::from_millis((PAUSE_MS_MIN << self.failures.min(16)).min(backoff))
     }
 
-    /// Fetches until there are no partitions left (`Ok`) or the connection fails.
+    /// Fetches until there are no partitions left or the leader has another address (`Ok`), or until the connection fails.
     async fn connect_and_fetch(&mut self) -> Result<(), PeerError> {
         self.session.reset();
         let options = &self.manager.shared().options;
@@ -198,6 +198,9 @@ impl Fetcher {
         let mut peer = Peer::connect(&host, port, &client_id, timeout, &options.peer_security).await?;
         self.learn_port();
         while !(self.followed.is_empty() && peer.unanswered_count() == 0) {
+            if !peer.is_to(self.manager.broker_endpoint(self.leader).as_ref()) {
+                break;
+            }
             let changes = self.inbox.take_now();
             self.change(changes);
             while let Some(done) = self.disk_work.next_now() {

@@ -107,6 +107,7 @@ fn notice_partitions(socket: &TcpStream) -> io::Result<()> {
 #[derive(Debug)]
 pub struct Peer {
     stream: Box<dyn PeerStream>,
+    endpoint: (String, u16),
     name: String,
     security: PeerSecurity,
     /// The peer wants another authentication by then (KIP-368); a part of the time is left.
@@ -150,6 +151,7 @@ impl Peer {
         };
         let mut peer = Self {
             stream,
+            endpoint: (host.to_owned(), port),
             name,
             security: security.clone(),
             login_due: None,
@@ -198,6 +200,12 @@ impl Peer {
             self.login_due = Some(began + lifetime * 4 / 5);
         }
         Ok(())
+    }
+
+    /// Whether it was opened to this host and port. Ask this before you use a kept connection: the broker may have registered another
+    /// address since, and the old one may belong to another broker, which keeps the connection open and refuses every request.
+    pub fn is_to(&self, endpoint: Option<&(String, u16)>) -> bool {
+        endpoint == Some(&self.endpoint)
     }
 
     /// How many requests have no answer yet.

@@ -278,6 +278,25 @@ async fn an_acks_all_append_is_acknowledged_when_the_follower_has_it() {
     stop.cancel();
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_goes_to_the_corrected_address_of_its_leader() {
+    let listen = async || TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let at = |listener: &TcpListener| image(listener.local_addr().unwrap().port(), 1, 1, (0, 0), &[1, 2]);
+    let (wrong, right) = (listen().await, listen().await);
+    let (one, two, stranger) = (Arc::new(Broker::new(1)), Broker::new(2), Arc::new(Broker::new(2)));
+    one.manager.apply_image(&at(&right), None);
+    one.partition(0).as_leader().append(batch("value"), 1, Clock::wall_ms()).unwrap();
+    stranger.manager.apply_image(&at(&wrong), None);
+    two.manager.apply_image(&at(&wrong), None);
+    let stop = CancellationToken::new();
+    tokio::spawn(super::fetcher::run(Arc::clone(&two.manager), stop.clone()));
+    tokio::spawn(connection(stranger, wrong.accept().await.unwrap().0));
+    two.manager.apply_image(&at(&right), None);
+    tokio::spawn(serve(one, right));
+    eventually("the record", || two.partition(0).view().log_end_offset == Offset(1)).await;
+    stop.cancel();
+}
+
 /// Otherwise a user with thousands of such partitions could stall everybody else's writes.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_that_waits_for_its_disk_goes_on_with_other_partitions() {
