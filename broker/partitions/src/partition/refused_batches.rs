@@ -5,6 +5,9 @@
 //! broker accepts writes again, the next one has a gap in front of it. In response to OUT_OF_ORDER_SEQUENCE_NUMBER, librdkafka starts a new
 //! epoch and sends all unacknowledged batches again, including those that are in the log already. So the next batch gets the same error as
 //! the first one, until the first one has been sent again.
+//!
+//! The producer may hear of a refusal much later, because the response waits behind those to its earlier requests. It sends new batches
+//! meanwhile. So time alone does not show that it has given up the first batch. Only a later batch that comes a second time does.
 
 use std::collections::HashMap;
 
@@ -12,8 +15,11 @@ use ottla_link::simulation::{Rule, is_off};
 use ottla_wire::error_code::ErrorCode;
 use ottla_wire::records::BatchHeader;
 
-/// How long the next batches are refused too. A producer that has given up the first batch needs the other error to start over.
+/// How long the next batches are refused however often they come. A producer that has given up the first batch needs the other error to
+/// start over.
 const KEPT_MS: u64 = 3_000;
+/// How much longer each of them is refused once. By default, no client waits longer for a response.
+const UNHEARD_MS: u64 = 60_000;
 /// Producers that are remembered in one partition.
 const PRODUCERS_MAX: usize = 1_000;
 
@@ -30,8 +36,16 @@ pub(crate) struct RefusedBatches {
 struct Refused {
     producer_epoch: i16,
     base_sequence: i32,
+    /// The base sequence of the newest batch that has got its error.
+    newest_sequence: i32,
     code: ErrorCode,
     until_ms: u64,
+}
+
+impl Refused {
+    fn is_remembered(&self, now_ms: u64) -> bool {
+        now_ms < self.until_ms.saturating_add(UNHEARD_MS)
+    }
 }
 
 impl RefusedBatches {
@@ -48,21 +62,28 @@ impl RefusedBatches {
 
     /// Frees the memory of refusals that no longer have an effect.
     pub(super) fn expire(&mut self, now_ms: u64) {
-        self.by_producer.retain(|_, refused| now_ms < refused.until_ms);
+        self.by_producer.retain(|_, refused| refused.is_remembered(now_ms));
         self.by_producer.shrink_to_fit();
         self.all_first_until_ms.take_if(|until_ms| now_ms >= *until_ms);
     }
 
     /// The error for a batch that follows a refused one.
-    pub(super) fn error_for(&self, records: &[u8], now_ms: u64) -> Option<ErrorCode> {
+    pub(super) fn error_for(&mut self, records: &[u8], now_ms: u64) -> Option<ErrorCode> {
         let header = of_producer(records)?;
         if header.base_sequence > 0 && self.all_first_until_ms.is_some_and(|until_ms| now_ms < until_ms) {
             return Some(ErrorCode::NotLeaderOrFollower);
         }
-        let refused = self.by_producer.get(&header.producer_id)?;
+        let refused = self.by_producer.get_mut(&header.producer_id)?;
         let is_same = refused.producer_epoch == header.producer_epoch;
         let is_next = is_same && follows(header.base_sequence, refused.base_sequence);
-        (is_next && now_ms < refused.until_ms && !is_off(Rule::RefuseInOrder)).then_some(refused.code)
+        if !is_next || !refused.is_remembered(now_ms) || is_off(Rule::RefuseInOrder) {
+            return None;
+        }
+        let is_new = follows(header.base_sequence, refused.newest_sequence);
+        if is_new {
+            refused.newest_sequence = header.base_sequence;
+        }
+        (is_new || now_ms < refused.until_ms).then_some(refused.code)
     }
 
     /// Notes whether a batch was appended, or the error that it was refused with.
@@ -93,7 +114,8 @@ impl RefusedBatches {
         if self.by_producer.len() < PRODUCERS_MAX {
             let (producer_epoch, base_sequence) = (header.producer_epoch, header.base_sequence);
             let until_ms = now_ms.saturating_add(KEPT_MS);
-            let refused = Refused { producer_epoch, base_sequence, code, until_ms };
+            let refused =
+                Refused { producer_epoch, base_sequence, newest_sequence: base_sequence, code, until_ms };
             self.by_producer.insert(header.producer_id, refused);
         }
     }
@@ -127,10 +149,23 @@ mod tests {
     fn old_refusals_take_no_memory() {
         let mut refused = RefusedBatches::default();
         refused.note(&batch(0, 5), Some(ErrorCode::NotLeaderOrFollower), 0);
-        refused.expire(KEPT_MS - 1);
+        refused.expire(KEPT_MS + UNHEARD_MS - 1);
         assert!(!refused.is_empty());
-        refused.expire(KEPT_MS);
+        refused.expire(KEPT_MS + UNHEARD_MS);
         assert_eq!(refused.by_producer.capacity(), 0);
+    }
+
+    #[test]
+    fn a_producer_that_has_not_heard_of_the_refusal_gets_the_same_error() {
+        const ERROR: Option<ErrorCode> = Some(ErrorCode::NotEnoughReplicas);
+        let (mut refused, later_ms) = (RefusedBatches::default(), 3 * KEPT_MS);
+        refused.note(&batch(0, 5), ERROR, 0);
+        assert_eq!(refused.error_for(&batch(0, 6), 0), ERROR);
+        refused.expire(later_ms);
+        assert_eq!(refused.error_for(&batch(0, 7), later_ms), ERROR);
+        assert_eq!(refused.error_for(&batch(0, 8), later_ms), ERROR);
+        assert_eq!(refused.error_for(&batch(0, 7), later_ms), None, "it has heard, and skips the first");
+        assert_eq!(refused.error_for(&batch(0, 9), KEPT_MS + UNHEARD_MS), None);
     }
 
     #[test]
