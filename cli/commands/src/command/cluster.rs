@@ -2,7 +2,7 @@
 
 mod local;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -107,6 +107,7 @@ async fn status(session: &Session) -> anyhow::Result<()> {
     let reply = admin.describe_health().await?;
     let quorum = quorum::describe(&mut admin).await.ok();
     let mut problems = problems(&reply);
+    let shared_addresses = shared_addresses(&reply);
     let mut brokers: Vec<_> = reply.brokers.into_iter().map(BrokerDocument::from).collect();
     brokers.sort_by_key(|broker| broker.id);
     let disks = disks(&brokers, session, &mut problems).await;
@@ -116,7 +117,11 @@ async fn status(session: &Session) -> anyhow::Result<()> {
         cluster_id: reply.cluster_id,
         healthy: problems.is_empty(),
         problems,
-        notes: notes(&brokers, &reply.refused_entries).into_iter().chain(tier_notes).collect(),
+        notes: notes(&brokers, &reply.refused_entries)
+            .into_iter()
+            .chain(shared_addresses)
+            .chain(tier_notes)
+            .collect(),
         controller_id: reply.controller_id,
         metadata_index: reply.metadata_index,
         topics: reply.topics,
@@ -192,6 +197,27 @@ fn notes(brokers: &[BrokerDocument], refused: &[RefusedEntry]) -> Vec<String> {
         .iter()
         .map(|entry| format!("all nodes skip entry {} in the metadata log: {}", entry.index, entry.reason));
     cordoned.map(note).chain(left_out).collect()
+}
+
+/// Addresses that several running brokers advertise. These are only notes: each broker may have a listener on `localhost` for local tools.
+fn shared_addresses(reply: &DescribeClusterReply) -> Vec<String> {
+    let mut by_address: BTreeMap<_, BTreeSet<i32>> = BTreeMap::new();
+    for broker in reply.brokers.iter().filter(|broker| !broker.fenced) {
+        for listener in &broker.listeners {
+            by_address.entry((&listener.host, listener.port)).or_default().insert(broker.id);
+        }
+    }
+    by_address
+        .into_iter()
+        .filter(|(_, ids)| ids.len() > 1)
+        .map(|((host, port), ids)| {
+            format!(
+                "brokers {} advertise the same address, {host}:{port}, so requests can reach the wrong broker: \
+                 check advertised.listeners",
+                output::list(&Vec::from_iter(ids))
+            )
+        })
+        .collect()
 }
 
 async fn disks(
@@ -383,6 +409,32 @@ mod tests {
         reply.unserved.push(PartitionRef { topic: "a".into(), partition: 0 });
         let missing = wait(None, true).missing(&reply);
         assert_eq!(missing.as_deref(), Some("1 partition that the leader does not serve yet"));
+    }
+
+    #[test]
+    fn running_brokers_with_the_same_address_are_named() {
+        let mut reply = reply(&[false, false, false, true]);
+        for (broker, port) in reply.brokers.iter_mut().zip([9092, 9092, 9094, 9094]) {
+            broker.listeners.push(ottla_proto::admin::Listener {
+                host: "a".into(),
+                port,
+                ..Default::default()
+            });
+        }
+        let notes = shared_addresses(&reply);
+        assert_eq!(notes.len(), 1);
+        assert!(notes[0].starts_with("brokers 1,2 advertise the same address, a:9092,"), "{notes:?}");
+    }
+
+    #[test]
+    fn health_needs_every_vote_and_readable_metadata() {
+        let trouble = "no response from controller 2";
+        let lacking = DescribeClusterReply { quorum_troubles: vec![trouble.into()], ..reply(&[false]) };
+        assert_eq!(problems(&lacking), [trouble]);
+        assert_eq!(wait(None, true).missing(&lacking).as_deref(), Some(trouble));
+        assert_eq!(wait(None, false).missing(&lacking), None);
+        let unreadable = DescribeClusterReply { unreadable: "unknown".into(), ..reply(&[false]) };
+        assert!(wait(None, true).missing(&unreadable).is_some());
     }
 
     #[test]
