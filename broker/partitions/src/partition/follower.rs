@@ -33,7 +33,11 @@ pub enum FollowError {
     /// The replica has no log.
     #[error("the partition is offline")]
     Offline,
-    /// The records are not well formed, or do not continue the log, or there is no room: try again later.
+    /// The records from this offset on have arrived damaged: try again later. The leader sends records without checking them, so it does
+    /// not know if the damage is on its disk.
+    #[error("the leader's records after offset {0} are damaged: {1}")]
+    Damaged(Offset, String),
+    /// The records do not continue the log, or there is no room: try again later.
     #[error("cannot append the leader's records: {0}")]
     Refused(String),
     /// With `flush.messages=1`, the leader must not hear of records that are not on disk: try again later.
@@ -160,7 +164,12 @@ impl Follower<'_> {
             let ended_ms = shared.grant.clock().monotonic_ms();
             state.log_dir.append_pace.note(began_ms, ended_ms, shared.options.slow_append_ms_min);
             if let Err(error) = appended {
-                let refused = FollowError::Refused(error.to_string());
+                let refused = match &error {
+                    LogError::Malformed { reason, .. } => {
+                        FollowError::Damaged(log.end_offset(), reason.clone())
+                    }
+                    _ => FollowError::Refused(error.to_string()),
+                };
                 if error.is_storage_fault() {
                     self.partition.broken(state, &error, wakes);
                 }

@@ -383,6 +383,24 @@ impl Fetcher {
                 self.followed.remove(&id);
                 self.session.drop(id);
             }
+            Err(FollowError::Damaged(offset, why)) => {
+                static DAMAGED: LogLimit = LogLimit::of_troubles();
+                if let Some(followed) = self.followed.get(&id)
+                    && let Some(left_out) = DAMAGED.line(&id)
+                {
+                    tracing::warn!(
+                        topic = %followed.partition.topic(),
+                        partition = id.index,
+                        leader = self.leader.0,
+                        fetch_offset = offset.0,
+                        why,
+                        left_out,
+                        "the leader sent damaged records; fetching them again. If this repeats, the leader's replica is \
+                         damaged and will not repair itself: see \"Replace a damaged replica\" in the runbook"
+                    );
+                }
+                self.pause(id);
+            }
             Err(FollowError::Refused(why)) => {
                 static REFUSED: LogLimit = LogLimit::of_troubles();
                 if let Some(left_out) = REFUSED.line(&id) {

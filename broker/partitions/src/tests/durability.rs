@@ -15,6 +15,7 @@ use ottla_wire::records::{BatchBuilder, BatchOptions, EndTransaction, Marker, en
 
 use super::*;
 use crate::partition::Absence;
+use crate::partition::follower::FollowError;
 
 fn batch() -> Bytes {
     let mut builder = BatchBuilder::new(BatchOptions::default());
@@ -390,6 +391,26 @@ fn damage_below_the_recovery_point_is_replicated_again_once_others_have_it() {
     let partition = led(&manager, &[2], 2, 7);
     assert_eq!(partition.as_follower(LeaderEpoch(7)).fetch_position().unwrap().offset, Offset(0));
     assert_eq!(partition.absence(), None);
+}
+
+/// A leader does not check what it sends, so only its follower can tell that the leader's replica is damaged.
+#[test]
+fn a_follower_tells_damaged_records_from_other_refusals() {
+    let directory = tempfile::tempdir().unwrap();
+    let manager = start(directory.path(), &[]);
+    let partition = led(&manager, &[2], 2, 6);
+    let follower = partition.as_follower(LeaderEpoch(6));
+    let append = |records: Bytes| follower.append(&records, Offset(0), Offset(0));
+    let mut records = batch().to_vec();
+    ottla_wire::records::set_partition_leader_epoch(&mut records, 6);
+    append(records.clone().into()).unwrap();
+    let repeated = append(records.clone().into());
+    assert!(matches!(repeated, Err(FollowError::Refused(_))), "{repeated:?}");
+    ottla_wire::records::set_base_offset(&mut records, 1);
+    records[70] ^= 1;
+    let damaged = append(records.into());
+    assert!(matches!(damaged, Err(FollowError::Damaged(Offset(1), _))), "{damaged:?}");
+    assert_eq!(follower.fetch_position().unwrap().offset, Offset(1), "the follower's own log is still sound");
 }
 
 /// I28: a checkpoint that cannot be read costs time, and no directory.
