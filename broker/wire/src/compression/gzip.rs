@@ -8,8 +8,8 @@ use std::io::{self, BufRead, Cursor, Read};
 use flate2::Crc;
 use zlib_rs::{Inflate, InflateFlush, Status};
 
-use super::damaged;
 use super::setup::Setup;
+use super::{EMPTY_STREAMS_MAX, damaged};
 
 /// With the method, which is always deflate.
 const MAGIC: [u8; 3] = [0x1f, 0x8b, 8];
@@ -34,6 +34,7 @@ pub(super) struct Reader<B> {
     decoder: Inflate,
     /// Of the output of the current member; `None` between members.
     checksum: Option<Crc>,
+    empty_members: usize,
     pub(super) setup: Setup,
 }
 
@@ -43,8 +44,13 @@ impl<B: AsRef<[u8]>> Reader<B> {
             input: Cursor::new(compressed),
             decoder: Inflate::new(false, WINDOW_BITS),
             checksum: None,
+            empty_members: 0,
             setup,
         }
+    }
+
+    pub(super) fn flaw_for_java(&self) -> Option<&'static str> {
+        (self.empty_members > EMPTY_STREAMS_MAX).then_some("it has too many empty gzip members")
     }
 
     /// Fills `buffer`, unless the member ends before. Returns the bytes written, and whether it has ended.
@@ -98,6 +104,7 @@ impl<B: AsRef<[u8]>> Read for Reader<B> {
                     return Err(damaged("the gzip checksum is wrong or missing"));
                 }
                 self.input.consume(size_of_val(&trailer));
+                self.empty_members += usize::from(checksum.amount() == 0);
                 self.checksum = None;
             }
             if written > 0 || !has_ended {

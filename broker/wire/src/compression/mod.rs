@@ -5,8 +5,13 @@
 //! Snappy in the framing of the Java library ([`xerial`]), standard LZ4 frames with independent blocks, and Zstandard frames.
 //!
 //! A stream can also take long without giving any output. The reader counts that work too, and limits it (`setup.rs`).
+//!
+//! The reader accepts a few streams that Java's libraries cannot read, because a log may already have them. Producers must not add
+//! more ([`Reader::check_java_can_read`]).
 
 mod gzip;
+#[cfg(test)]
+mod java_tests;
 mod lz4;
 mod setup;
 #[cfg(test)]
@@ -37,6 +42,9 @@ const GZIP_LEVEL_DEFAULT: u32 = 6;
 /// second for each megabyte.
 const GZIP_LEVEL_MAX: u32 = 6;
 
+/// Java's readers of gzip and Snappy call themselves for each empty stream that they pass, so many more overflow their stack.
+const EMPTY_STREAMS_MAX: usize = 1_000;
+
 /// Bytes copied at a time from one codec to another.
 const COPY_BUFFER_BYTES: usize = 16 * 1024;
 
@@ -60,6 +68,9 @@ pub enum CompressionError {
     /// Bytes that the codec cannot read.
     #[error("the compressed data is damaged: {0}")]
     Damaged(String),
+    /// See [`Reader::check_java_can_read`].
+    #[error("Java clients cannot read the compressed data: {0}")]
+    UnreadableInJava(&'static str),
     /// More output than the caller allows.
     #[error("the decompressed data is larger than the limit of {limit} bytes")]
     OutputLimit {
@@ -223,6 +234,21 @@ impl<B: AsRef<[u8]>> Reader<B> {
             Kind::Lz4 { setup_bytes, .. } => *setup_bytes,
             Kind::Zstd(reader) => reader.get_ref().setup.bytes(),
         }
+    }
+
+    /// Refuses a stream that would stop every Java consumer of its partition. Call it after reading to the end.
+    ///
+    /// It does not look at how the last match of an LZ4 block ends, because that would take a second pass over all blocks. No ordinary
+    /// encoder gets that wrong.
+    pub(crate) fn check_java_can_read(&self) -> Result<(), CompressionError> {
+        let flaw = match &self.0 {
+            Kind::Plain(_) => None,
+            Kind::Gzip(reader) => reader.flaw_for_java(),
+            Kind::Snappy(reader) => reader.flaw_for_java,
+            Kind::Lz4 { reader, .. } => lz4::flaw_for_java(reader),
+            Kind::Zstd(reader) => reader.get_ref().flaw_for_java,
+        };
+        flaw.map_or(Ok(()), |flaw| Err(CompressionError::UnreadableInJava(flaw)))
     }
 }
 

@@ -12,7 +12,7 @@
 
 use std::io::{self, BufRead, Read, Write};
 
-use super::{CompressionError, SNAPPY_BLOCK_BYTES_MAX, damaged};
+use super::{CompressionError, EMPTY_STREAMS_MAX, SNAPPY_BLOCK_BYTES_MAX, damaged};
 
 const MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 /// The magic and both versions, as Java writes them.
@@ -37,12 +37,13 @@ pub struct Reader<B> {
     compressed: Vec<u8>,
     plain: Vec<u8>,
     at: usize,
+    pub(super) flaw_for_java: Option<&'static str>,
 }
 
 impl<B: BufRead> Reader<B> {
     /// A reader of `input`, framed or raw.
     pub fn new(input: B) -> Self {
-        Self { input, framed: None, compressed: Vec::new(), plain: Vec::new(), at: 0 }
+        Self { input, framed: None, compressed: Vec::new(), plain: Vec::new(), at: 0, flaw_for_java: None }
     }
 
     /// Reads up to `length` bytes into the block buffer; returns how many there were.
@@ -84,6 +85,7 @@ impl<B: BufRead> Reader<B> {
     }
 
     fn next_framed_block(&mut self) -> io::Result<bool> {
+        let mut headers = 0;
         loop {
             match self.read_compressed(4)? {
                 0 => return Ok(false),
@@ -94,6 +96,15 @@ impl<B: BufRead> Reader<B> {
                 // A concatenated stream: its header is 16 bytes, four of which are read.
                 if self.read_compressed(HEADER.len() - 4)? < HEADER.len() - 4 {
                     return Err(damaged("the snappy header is truncated"));
+                }
+                headers += 1;
+                if headers > EMPTY_STREAMS_MAX {
+                    self.flaw_for_java = Some("it has too many empty snappy streams");
+                }
+                // Java checks the version in every header but the first.
+                let version = self.compressed.strip_prefix(&MAGIC[4..]).and_then(<[u8]>::first_chunk::<4>);
+                if version.is_none_or(|version| i32::from_be_bytes(*version) < 1) {
+                    self.flaw_for_java = Some("a snappy header between two blocks is invalid");
                 }
                 continue;
             }

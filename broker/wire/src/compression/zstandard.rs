@@ -2,8 +2,8 @@
 
 use std::io::{self, BufRead, Read};
 
-use super::damaged;
 use super::setup::Setup;
+use super::{ZSTD_WINDOW_LOG_MAX, damaged};
 
 const MAGIC: usize = 0xfd2f_b528;
 /// With any value in the lowest four bits.
@@ -21,6 +21,9 @@ const WINDOW_BYTES: u64 = 16 << 10;
 /// The descriptors of windows of 128 KiB and of 8 MiB. Up to that size, the first window is part of [`DECODER_BYTES`].
 const LARGE_WINDOW_MIN: usize = 7 << 3;
 const USUAL_WINDOW_MAX: usize = 13 << 3;
+/// The descriptor of the largest window. The decoder does not check it if a whole frame fits into the room that is left in the
+/// caller's buffer, and a consumer may have less room.
+const WINDOW_MAX: usize = (ZSTD_WINDOW_LOG_MAX as usize - 10) << 3;
 
 /// The compressed bytes, of which the decoder sees only those that are counted.
 pub(super) struct Blocks<B> {
@@ -32,11 +35,12 @@ pub(super) struct Blocks<B> {
     /// The descriptor of the last large window.
     window: Option<usize>,
     pub(super) setup: Setup,
+    pub(super) flaw_for_java: Option<&'static str>,
 }
 
 impl<B: AsRef<[u8]>> Blocks<B> {
     pub(super) fn new(compressed: B, setup: Setup) -> Self {
-        Self { compressed, at: 0, counted: 0, checksum_bytes: None, window: None, setup }
+        Self { compressed, at: 0, counted: 0, checksum_bytes: None, window: None, setup, flaw_for_java: None }
     }
 
     /// Passes the next block, with the header and the checksum of its frame: the decoder is faster if it sees a small frame whole.
@@ -55,6 +59,9 @@ impl<B: AsRef<[u8]>> Blocks<B> {
             let flags = number(rest, 1).filter(|_| magic == MAGIC)?;
             let is_single_segment = flags & 0x20 != 0;
             let window = if is_single_segment { 0 } else { number(rest, 1)? };
+            if window > WINDOW_MAX {
+                self.flaw_for_java = Some("the window of a zstd frame is larger than 128 MiB");
+            }
             if window >= LARGE_WINDOW_MIN
                 && self.window.replace(window).map_or(window > USUAL_WINDOW_MAX, |last| last != window)
             {

@@ -246,7 +246,9 @@ fn validate(records: &[u8], rules: &ProduceRules, look: impl Look) -> Result<Val
             let mut plain =
                 iterate::stream(codec, bytes, rules.plain_bytes_max(bytes.len()), rules.setup_bytes_max)?;
             walk.records(&mut plain, rules.record_bytes_max, look)?;
-            (plain.position(), plain.reader().reader().setup_bytes())
+            let reader = plain.reader().reader();
+            reader.check_java_can_read().map_err(RecordError::from)?;
+            (plain.position(), reader.setup_bytes())
         }
     };
     walk.refuse_records()?;
