@@ -148,6 +148,7 @@ impl ApiError {
             | ErrorCode::NotCoordinator
             | ErrorCode::CoordinatorLoadInProgress
             | ErrorCode::CoordinatorNotAvailable
+            | ErrorCode::KafkaStorageError
             | ErrorCode::RequestTimedOut => StatusCode::SERVICE_UNAVAILABLE,
             ErrorCode::ThrottlingQuotaExceeded => StatusCode::TOO_MANY_REQUESTS,
             ErrorCode::UnknownServerError => StatusCode::INTERNAL_SERVER_ERROR,

@@ -154,10 +154,14 @@ pub(crate) async fn read(
                 encoded_bytes: ANSWER_BYTES_MAX / wanted.limit,
                 has_begun,
             };
-            // No record at or after a time: reading begins at the end.
             let first = match wanted.from {
                 From::At(offset) => offset.max(start),
-                From::Time(_) => first.filter(|offset| *offset >= 0).unwrap_or(end),
+                From::Time(_) => match first {
+                    Some(offset) if offset >= 0 => offset,
+                    // No record at or after that time.
+                    Some(_) => end,
+                    None => return Err(failed_search(*partition)),
+                },
                 _ => start,
             };
             let found = match wanted.from {
@@ -181,6 +185,13 @@ pub(crate) async fn read(
         count(answer.0["messages"].to_string().len() as u64);
     }
     Ok(answer)
+}
+
+fn failed_search(partition: i32) -> ApiError {
+    let why = format!(
+        "cannot search partition {partition} by time: its leader is not responding, or cannot read its disk or tiered storage"
+    );
+    ApiError::of_code(ErrorCode::RequestTimedOut, why)
 }
 
 fn no_leader(context: &BrokerContext, topic: &str, partition: i32) -> ApiError {
@@ -253,6 +264,12 @@ impl<'a> Merged<'a> {
         };
         self.scanned += found.scanned;
         self.is_exhausted |= found.is_exhausted;
+        self.failures.extend(found.stalled_at.map(|offset| {
+            format!(
+                "partition {}: offset {offset} did not arrive in time; tiered storage may be slow or down, so try again",
+                found.partition
+            )
+        }));
         self.positions.push(json!({
             "partition": found.partition,
             "start": found.start,

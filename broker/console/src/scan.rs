@@ -34,6 +34,10 @@ const BATCH_BYTES_MAX: u64 = 64 << 20;
 const HEADERS_READ_MAX: usize = 100_000;
 /// Everything of one request takes about this long at most.
 const TIME_MAX: Duration = Duration::from_millis(2_500);
+/// The pause before a scan asks again for records that the leader is still downloading from tiered storage.
+const DOWNLOAD_PAUSE: Duration = Duration::from_millis(20);
+/// If a scan ends after it has waited this long for the same records, the answer names them.
+const STALL_MIN: Duration = Duration::from_secs(1);
 /// Bytes that one request reads of all partitions, counted as they are after decompression.
 const BYTES_MAX: usize = 64 << 20;
 /// Decompressed bytes that a step can always take, as it takes a whole fetch without compression.
@@ -101,6 +105,8 @@ pub(crate) struct Found {
     pub(crate) scanned: usize,
     /// It ended before there was enough: by its budget.
     pub(crate) is_exhausted: bool,
+    /// The offset whose records it has waited for in vain.
+    pub(crate) stalled_at: Option<i64>,
 }
 
 /// A record, or a batch that cannot be shown.
@@ -218,6 +224,7 @@ impl Scan<'_> {
             let used = given - half.bytes;
             budget.bytes = budget.bytes.saturating_sub(used);
             all.scanned += sink.scanned;
+            all.stalled_at = sink.stalled_at;
             if reached < upper {
                 step = shorter(step, reached - lower, used, budget.half().bytes);
                 is_exhausted = step == 0 || budget.is_spent();
@@ -243,8 +250,8 @@ impl Scan<'_> {
     }
 
     fn found(&self, (start, end): (i64, i64), next: i64, sink: Sink, is_exhausted: bool) -> Found {
-        let (messages, scanned) = (sink.kept.into(), sink.scanned);
-        Found { partition: self.partition, start, end, next, messages, scanned, is_exhausted }
+        let (messages, scanned, stalled_at) = (sink.kept.into(), sink.scanned, sink.stalled_at);
+        Found { partition: self.partition, start, end, next, messages, scanned, is_exhausted, stalled_at }
     }
 
     /// Reads from `from` up to `to` into the sink; gives the first offset that was not looked at.
@@ -256,7 +263,7 @@ impl Scan<'_> {
         sink: &mut Sink,
         stops_full: bool,
     ) -> Result<i64, ApiError> {
-        let mut next = from;
+        let (mut next, mut waits_since) = (from, None);
         while next < to && !budget.is_spent() && !(stops_full && sink.is_full()) {
             let answer = self.fetch(next).await?;
             let throttle_ms = u64::try_from(answer.throttle_time_ms).unwrap_or(0);
@@ -272,13 +279,17 @@ impl Scan<'_> {
                 let code = ErrorCode::from_code(data.error_code);
                 return Err(ApiError::of_code(
                     code,
-                    format!("partition {}: {}", self.partition, code.name()),
+                    format!("partition {}: {} ({})", self.partition, code.message(), code.name()),
                 ));
             }
             let Some(Records::Bytes(bytes)) = data.records.filter(|records| !records.is_empty()) else {
-                // There is nothing more that may be read.
-                return Ok(to.max(from));
+                // `to` is within the log, so this is not its end: the leader does not have the records at hand yet.
+                let since = *waits_since.get_or_insert_with(Instant::now);
+                tokio::time::sleep_until((Instant::now() + DOWNLOAD_PAUSE).min(budget.deadline)).await;
+                sink.stalled_at = (since.elapsed() >= STALL_MIN).then_some(next);
+                continue;
             };
+            (waits_since, sink.stalled_at) = (None, None);
             budget.bytes = budget.bytes.saturating_sub(bytes.len());
             let aborted = Aborted::new(data.aborted_transactions.unwrap_or_default());
             let step = Step {
@@ -477,6 +488,8 @@ struct Sink {
     kept: VecDeque<Message>,
     limit: usize,
     scanned: usize,
+    /// See [`Found::stalled_at`].
+    stalled_at: Option<i64>,
 }
 
 impl Sink {

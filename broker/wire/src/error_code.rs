@@ -206,7 +206,7 @@ static TABLE: &[(ErrorCode, &str, bool, &str)] = &[
     (ErrorCode::TransactionalIdAuthorizationFailed, "TRANSACTIONAL_ID_AUTHORIZATION_FAILED", false, "Not authorized for the transactional id."),
     (ErrorCode::SecurityDisabled, "SECURITY_DISABLED", false, "Security features are disabled."),
     (ErrorCode::OperationNotAttempted, "OPERATION_NOT_ATTEMPTED", false, "The operation was not attempted because another part of the request failed."),
-    (ErrorCode::KafkaStorageError, "KAFKA_STORAGE_ERROR", true, "A disk failed while the broker handled the request."),
+    (ErrorCode::KafkaStorageError, "KAFKA_STORAGE_ERROR", true, "The broker cannot use a disk or its tiered storage."),
     (ErrorCode::LogDirNotFound, "LOG_DIR_NOT_FOUND", false, "The broker has no such log directory."),
     (ErrorCode::SaslAuthenticationFailed, "SASL_AUTHENTICATION_FAILED", false, "Authentication failed."),
     (ErrorCode::UnknownProducerId, "UNKNOWN_PRODUCER_ID", false, "The partition has no state for this producer."),

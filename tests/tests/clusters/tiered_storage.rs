@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use ottla_tests::{Cluster, eventually};
+use ottla_tests::{Cluster, curl, eventually};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const TIERED: [&str; 3] = ["remote.storage.enable=true", "local.retention.bytes=1", "segment.bytes=1048576"];
@@ -157,6 +157,34 @@ fn old_records_are_found_by_time_and_go_when_tiered_storage_is_turned_off() {
     let topic = entries(store.path()).next().unwrap();
     eventually(PATIENCE, "the old objects are deleted", || Ok((!topic.join("0").exists()).then_some(())))
         .unwrap();
+}
+
+#[test]
+fn the_console_waits_for_old_records_and_says_if_it_cannot_read_them() {
+    let store = tempfile::tempdir().unwrap();
+    let cluster = start(1, store.path());
+    cluster.create_topic("t", 1, 1, &TIERED).unwrap();
+    produce(&cluster, "first");
+    let last_tiered = await_local_start(&cluster, 200) - 1;
+    let folder = entries(store.path()).next().unwrap().join("0/00000");
+    let oldest = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).min().unwrap();
+    std::fs::remove_file(oldest).unwrap();
+    // On a busy machine, a request can run out of time. It then says so.
+    let get = |query: &str| {
+        let url = format!("http://{}/api/v1/topics/t/messages?partition=0&{query}", cluster.nodes[0].http());
+        eventually(PATIENCE, query, || {
+            let answer = curl(&url, &[])?;
+            let body = answer.json()?;
+            Ok((body["exhausted"] != true).then_some((answer.status, body)))
+        })
+        .unwrap()
+    };
+    let (_, found) = get(&format!("from=offset&offset={last_tiered}&limit=1"));
+    assert_eq!(found["messages"][0]["offset"], last_tiered, "{found}");
+    for query in ["from=oldest", "from=time&time=1", "from=before&offset=1"] {
+        let (status, body) = get(query);
+        assert!(status == 503 && body.to_string().contains("tiered storage"), "{query}: {body}");
+    }
 }
 
 #[test]

@@ -15,6 +15,8 @@ export function messages(name, first, shell) {
   let current = first;
   let live = false;
   let failed = [];
+  // Why an empty list does not mean that there are no messages.
+  let unfinished = "";
   const field = (label, input) => h("label", { class: "field" }, label, input);
   const select = (options, value, label, onchange) => h("select", { "aria-label": label, onchange }, options.map(([word, text]) => h("option", { value: word, selected: word === value }, text)));
   // A list to choose from; where there are too many for that, or to be read at once, a number.
@@ -46,7 +48,7 @@ export function messages(name, first, shell) {
 
   const list = table({
     caption: "Messages",
-    empty: () => (failed.length > 0 ? h("ul", { class: "plain" }, failed.slice(0, 10).map((text) => h("li", {}, sentence(text)))) : current.key || current.value || current.header ? "No messages match." : current.from && current.from !== "newest" ? "There are no messages after this point." : "There are no messages yet."),
+    empty: () => (failed.length > 0 ? h("ul", { class: "plain" }, failed.slice(0, 10).map((text) => h("li", {}, sentence(text)))) : unfinished || (current.key || current.value || current.header ? "No messages match." : current.from && current.from !== "newest" ? "There are no messages after this point." : "There are no messages yet.")),
     open,
     columns: [
       { title: "Time", cell: (one) => when(one.timestamp_ms) },
@@ -143,11 +145,17 @@ export function messages(name, first, shell) {
         if (error.name === "AbortError" || error.status === 401 || error.status === 0) throw error;
         problem.hidden = false;
         fill(problem, errorText(error));
+        failed = [];
+        unfinished = "No messages were read.";
+        list.update([]);
+        fill(status, "");
+        fill(foot);
         return;
       }
       fill(status, `${plural(answer.messages.length, "message")} · ${plural(answer.scanned, "record")} searched`,
         answer.exhausted ? [" · ", h("span", { class: "tag warn" }, "stopped at the limit: continue, or narrow the search")] : "", answer.failures.length > 0 ? [" · ", h("span", { class: "tag bad", title: answer.failures.join("\n") }, `${plural(answer.failures.length, "partition")} missing`)] : "");
       failed = answer.failures;
+      unfinished = answer.exhausted ? "No messages so far. The search stopped before the end." : "";
       list.update(answer.messages);
       const heldBack = answer.positions.reduce((sum, one) => sum + one.held_back, 0);
       if (heldBack > 0) status.append(" · ", h("span", { class: "tag warn", title: "Clear “committed only” to see them" }, `${plural(heldBack, "offset")} held back by an open transaction`));
