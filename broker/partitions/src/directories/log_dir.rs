@@ -69,7 +69,9 @@ pub struct LogDir {
 
 impl LogDir {
     /// A directory in service.
-    pub fn new(path: PathBuf) -> Arc<Self> {
+    pub fn new(mut path: PathBuf) -> Arc<Self> {
+        // Without a final slash, as Kafka reports it: tools compare these names as text.
+        path = path.components().collect();
         let checkpoints = Checkpoints::new(&path);
         let identity = std::fs::metadata(&path).ok().map(|found| (found.dev(), found.ino()));
         let file_system = FileSystem::of(&path);

@@ -152,6 +152,15 @@ async fn a_move_clears_away_what_a_crash_has_left_in_its_target() {
 }
 
 #[test]
+fn a_log_directory_is_named_without_a_final_slash() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = ReplicaOptions::new(BrokerId(1), vec![dir.path().join("")]);
+    let manager = ReplicaManager::open(options, Arc::default(), Arc::new(Grant::new())).unwrap();
+    let log_dir = manager.directories().configured().next().unwrap();
+    assert_eq!(log_dir.path().as_os_str(), dir.path().as_os_str());
+}
+
+#[test]
 fn moves_that_cannot_be_are_refused() {
     let node = Node::new();
     let own = node.partition().log_dir().path().to_owned();
