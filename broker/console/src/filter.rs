@@ -34,7 +34,15 @@ impl Filter {
     /// Reads `key`, `value` and `as`: `text`, `hex` or `json` (`path.to.field=wanted`); `header`: `name` or `name=value`.
     pub(crate) fn read(parameters: &Parameters) -> Result<Self, ApiError> {
         let kind = parameters.word("as", &["text", "hex", "json"])?;
-        let pattern = |name| parameters.text(name).map(|text| Pattern::read(kind, text)).transpose();
+        let pattern = |name: &str| {
+            let pattern = parameters.text(name).map(|text| Pattern::read(kind, text)).transpose();
+            pattern.map_err(|error| {
+                let why = error.message();
+                ApiError::invalid(format!(
+                    "cannot filter by {name}: {why} (the type applies to both key and value)"
+                ))
+            })
+        };
         let header = parameters.text("header").map(Header::read).transpose()?;
         Ok(Self { key: pattern("key")?, value: pattern("value")?, header })
     }
@@ -220,6 +228,13 @@ mod tests {
 
     fn fits(kind: &str, text: &str, field: &[u8]) -> bool {
         Pattern::read(kind, text).unwrap().fits(field)
+    }
+
+    #[test]
+    fn an_error_names_the_filter_that_is_wrong() {
+        let parameters = Parameters::parse(Some("as=json&key=order-1&value=user.id%3D34")).unwrap();
+        let error = Filter::read(&parameters).err().unwrap();
+        assert!(error.message().starts_with("cannot filter by key: a JSON filter"), "{error:?}");
     }
 
     #[test]

@@ -131,7 +131,8 @@ export function group({ id, shell }) {
       h("div", { class: "head" }, h("div", { class: "grow" }, h("div", { class: "crumb" }, h("a", { href: "#/groups" }, "Groups")), h("h1", {}, id), sub), actions),
       h("section", { class: "panel", "aria-label": "Figures" }, figures),
       h("section", { class: "panel" }, h("header", {}, h("h2", {}, "Members")), members.element),
-      h("section", { class: "panel" }, h("header", {}, h("h2", {}, "Offsets")), offsets.element, foot)),
+      h("section", { class: "panel" }, h("header", {}, h("h2", {}, "Offsets")), offsets.element, foot,
+        h("div", { class: "pager" }, h("span", {}, "To change these offsets, stop the group's members and run ", h("code", {}, "ottla group reset"), ".")))),
     every_ms: 3_000,
     key(event) {
       if (event.key === "n" && page && page.page < page.pages) go(page.page + 1);
@@ -146,7 +147,7 @@ export function group({ id, shell }) {
       fill(sub, state(group.state), ` ${group.type} group`, group.assignor ? ` · ${group.assignor}` : "", " · coordinated by ", h("a", { href: path("brokers", String(group.coordinator)) }, `broker ${group.coordinator}`),
         group.dead_letter_topic ? [" · dead letters go to ", h("a", { href: path("topics", group.dead_letter_topic) }, group.dead_letter_topic)] : null);
       const figure = (value, label) => h("div", { class: "figure" }, h("b", {}, value), h("span", {}, label));
-      fill(figures, figure(count(group.lag), "records behind"), figure(group.members === null ? "–" : count(group.members.length), "members"), figure(count(group.committed_in), group.type === "share" ? "partitions started" : "partitions with a commit"), figure(count(page.total - (group.committed_in ?? 0)), "partitions without a commit"));
+      fill(figures, figure(count(group.lag), "records behind"), figure(group.members === null ? "–" : count(group.members.length), "members"), figure(count(group.committed_in), group.type === "share" ? "partitions started" : "partitions with a commit"), figure(count(page.total - (group.committed_in ?? 0)), "assigned partitions without a commit"));
       fill(actions, group.may_delete && group.members?.length === 0 ? h("button", { class: "button danger", type: "button", onclick: drop }, "Delete") : null);
       committed.title = group.type === "share" ? "Begins at" : "Committed";
       members.update(group.members ?? []);
