@@ -32,7 +32,7 @@ pub(crate) struct Arguments {
 /// A command.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Run a whole cluster in one process, for development
+    /// Run a whole cluster and its web console in one process, for development
     Dev(dev::Dev),
     /// Run one node
     Server(server::Server),
@@ -157,6 +157,7 @@ mod tests {
         assert_eq!(arguments.global.profiles, Some("p.toml".into()));
         assert_eq!(words("topic list --config q.toml").unwrap().global.profiles, Some("q.toml".into()));
         assert_eq!(words("topic list").unwrap().global.profiles, None);
+        assert_eq!(words("topic alter a --config x=y").unwrap().global.profiles, None);
     }
 
     #[test]

@@ -46,7 +46,7 @@ pub(crate) struct Dev {
     /// gRPC port of the first node; 0 picks free ports
     #[arg(long, default_value_t = 9093)]
     grpc_port: u16,
-    /// HTTP port of the first node; 0 picks free ports
+    /// HTTP port of the first node, for the web console and the metrics; 0 picks free ports
     #[arg(long, default_value_t = 9644)]
     http_port: u16,
     /// Schema registry port of the first node; 0 picks free ports [default: 8081 if it is free, or 0 with --kafka-port 0]
@@ -307,10 +307,12 @@ fn announce(nodes: &[Node], output: Output) -> anyhow::Result<()> {
         let document = json!({ "ready": true, "kafka": kafka, "grpc": grpc, "http": http, "registry": registry, "rest": rest });
         return print(&format!("{document}\n"));
     }
+    let console = http.first().map(|address| format!("\nweb console: http://{address}\n"));
     let [kafka, grpc, http, registry, rest] = [kafka, grpc, http, registry, rest]
         .map(|all| if all.is_empty() { "off".to_owned() } else { all.join(",") });
     print(&format!("ready  kafka={kafka}  grpc={grpc}  http={http}  registry={registry}  rest={rest}\n"))?;
     if std::io::stdout().is_terminal() {
+        print(&console.unwrap_or_default())?;
         print(
             "\ntry:\n  ottla topic create hello --partitions 3\n  echo 'first words' | ottla produce hello\n  ottla consume hello --from beginning --exit-at-end\n",
         )?;

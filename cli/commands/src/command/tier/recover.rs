@@ -16,7 +16,7 @@ use super::recover_offsets::Offsets;
 use super::recover_schemas::PresentSchemas;
 use crate::admin::Admin;
 use crate::bootstrap::bootstrap;
-use crate::confirm::confirm;
+use crate::confirm::ask;
 use crate::failure::{Failure, Failures};
 use crate::output::{self, counted};
 use crate::profile::Session;
@@ -105,12 +105,13 @@ impl Recover {
         }
         if !self.yes {
             let seen = admin.recover_tier(self.request(Step::Look)).await?;
-            confirm(&format!(
+            let question = format!(
                 "take over {} with {} from cluster {}, which then can no longer upload?",
                 seen.url,
                 counted(seen.topics.len(), "topic"),
                 seen.cluster_id
-            ))?;
+            );
+            ask(&question, "add --yes to recover without a terminal", "nothing was recovered")?;
         }
         let bootstrap = bootstrap(session).await?;
         let connect = || Some(Cluster::new(bootstrap.clone(), session.timeout.max(CLIENT_PATIENCE_MIN)));

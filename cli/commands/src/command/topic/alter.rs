@@ -22,7 +22,7 @@ pub(crate) struct Alter {
     #[arg(long, short, value_name = "N", value_parser = clap::value_parser!(i32).range(1..), group = "change")]
     partitions: Option<i32>,
     /// Setting to change; repeatable
-    #[arg(long, value_name = "NAME=VALUE", value_parser = parse::name_value, group = "change")]
+    #[arg(long, alias = "config", value_name = "NAME=VALUE", value_parser = parse::name_value, group = "change")]
     set: Vec<(String, String)>,
     /// Setting to reset to its default; repeatable
     #[arg(long, value_name = "NAME", group = "change")]

@@ -30,7 +30,7 @@ pub(crate) enum Topic {
     Delete(delete::Delete),
     /// Delete the oldest records in a partition
     Trim(trim::Trim),
-    /// Show the first and last offsets of a topic, or the offsets at a given time
+    /// Show the end offset of each partition, or with --time its first offset or the offset at a given time
     Offsets(offsets::Offsets),
 }
 

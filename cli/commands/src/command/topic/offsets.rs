@@ -1,4 +1,4 @@
-//! `ottla topic offsets NAME`: the first and last offset of each partition, or the offset for a time.
+//! `ottla topic offsets NAME`: the first or last offset of each partition, or the offset for a time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
