@@ -46,6 +46,10 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 const CREATION_PATIENCE: Duration = Duration::from_secs(5);
 /// This broker and the topic's leader hear of it by then.
 const CREATION_PAUSE: Duration = Duration::from_millis(200);
+/// The pause before another look at records that are being downloaded from tiered storage.
+const DOWNLOAD_PAUSE: Duration = Duration::from_millis(50);
+/// After so many looks, the letters go without copies: a store that hangs must not stop the group.
+const DOWNLOAD_LOOKS_MAX: usize = 100;
 
 /// Why letters were not written.
 #[derive(Debug)]
@@ -194,7 +198,7 @@ impl DeadLetterWriter {
         let group_id = &live.key.group_id;
         let copies = copies_records(&self.replicas.image(), group_id);
         let contents = if copies {
-            self.turns.contents(asker, &live.replica, letters, target.bytes_max).await
+            when_downloaded(|| self.turns.contents(asker, &live.replica, letters, target.bytes_max)).await
         } else {
             Contents::default()
         };
@@ -318,6 +322,17 @@ fn is_true(text: &str) -> bool {
     text.trim().eq_ignore_ascii_case("true")
 }
 
+/// Reads again while the records are on their way from tiered storage.
+async fn when_downloaded<T: Default, F: Future<Output = Option<T>>>(mut look: impl FnMut() -> F) -> T {
+    for _ in 0..DOWNLOAD_LOOKS_MAX {
+        if let Some(found) = look().await {
+            return found;
+        }
+        tokio::time::sleep(DOWNLOAD_PAUSE).await;
+    }
+    T::default()
+}
+
 /// One request can give up records of all partitions, so users take turns.
 struct LetterTurns {
     /// To make a batch of dead letters and write it.
@@ -336,24 +351,28 @@ impl Default for LetterTurns {
 }
 
 impl LetterTurns {
-    /// Reads what the letters copy. What cannot be read is left out: the letter says where it is.
+    /// Reads what the letters copy. What cannot be read is left out: the letter says where it is. `None`: the records are
+    /// being downloaded.
     async fn contents(
         &self,
         asker: &Asker,
         replica: &Arc<Partition>,
         letters: &[DeadLetters],
         bytes_max: usize,
-    ) -> Contents {
+    ) -> Option<Contents> {
         let (replica, letters) = (Arc::clone(replica), letters.to_vec());
         let from = letters.first().map_or(0, |letter| letter.first);
         let turn = self.reads.take(asker).await;
         let reading = tokio::task::spawn_blocking(move || {
             let _turn = turn;
             let result = read(&replica, from, Isolation::ReadUncommitted, READ_BYTES_MAX);
+            if result.has_records && result.slice.is_none() {
+                return None;
+            }
             let bytes = result.slice.and_then(|slice| slice.to_bytes().ok()).unwrap_or_default();
-            Contents::of(&letters, Batches::new(bytes).map_while(Result::ok), bytes_max)
+            Some(Contents::of(&letters, Batches::new(bytes).map_while(Result::ok), bytes_max))
         });
-        reading.await.unwrap_or_default()
+        reading.await.unwrap_or_else(|_| Some(Contents::default()))
     }
 }
 
@@ -363,6 +382,12 @@ mod tests {
 
     use super::*;
     use crate::test_replicas::led;
+
+    #[tokio::test]
+    async fn a_copy_waits_for_its_download() {
+        let mut looks = [None, None, Some("value")].into_iter();
+        assert_eq!(when_downloaded(|| std::future::ready(looks.next().unwrap())).await, "value");
+    }
 
     #[tokio::test]
     async fn the_dead_letters_of_one_user_do_not_hold_up_another() {
