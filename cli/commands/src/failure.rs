@@ -212,6 +212,10 @@ impl From<ClientError> for Failure {
             ClientError::Refused { code: ErrorCode::MessageTooLarge, .. } => {
                 "allow larger records with 'ottla topic alter TOPIC --set max.message.bytes=…'"
             }
+            ClientError::Refused { code: ErrorCode::KafkaStorageError, .. } => {
+                "the log of the partition's leader says what failed; for old records of a topic with tiered storage, run \
+                 'ottla tier check'"
+            }
             ClientError::Refused { .. } => "",
         };
         let failure = Self::new(error.to_string()).hint(hint);
@@ -233,6 +237,13 @@ mod tests {
             explain(&error),
             ("error: topic \"a\" already exists\nhint: choose another name\n".into(), 1)
         );
+    }
+
+    #[test]
+    fn a_storage_error_does_not_blame_only_the_disk() {
+        let failure = Failure::from(ClientError::refused("t:0", ErrorCode::KafkaStorageError.code()));
+        assert!(failure.message.contains("tiered storage"));
+        assert!(failure.hint.unwrap().contains("ottla tier check"));
     }
 
     #[test]
