@@ -31,7 +31,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::cleaner_time::{PASS_MS_FREE, PassTime, TopicTimes};
+use super::cleaner_time::{PASS_MS_FREE, Pace, PassTime, TopicTimes};
 use super::give_way::GiveWay;
 use crate::directories::log_dir::LogDir;
 use crate::manager::ReplicaManager;
@@ -344,11 +344,12 @@ impl Cleaner {
         }
         let began = Instant::now();
         let number = |name: &str| self.manager.own_value(name, |text| text.parse::<f64>().ok());
-        let rate = number("log.cleaner.io.max.bytes.per.second")
-            .filter(|rate| *rate > 0.0)
-            .unwrap_or(self.options.io_bytes_per_second_max);
-        // The bytes of all passes that have shared the rate with this one, if they were as fast.
-        let mut done = 0_u64;
+        let rate = || {
+            number("log.cleaner.io.max.bytes.per.second")
+                .filter(|rate| *rate > 0.0)
+                .unwrap_or(self.options.io_bytes_per_second_max)
+        };
+        let mut pace = Pace::new(rate(), Duration::ZERO);
         let mut give_way = GiveWay::default();
         // A sync that stalls once does not make the log a slow one.
         let swaps_ms = Cell::new(0);
@@ -360,17 +361,17 @@ impl Cleaner {
             };
             give_way.if_due(|| began.elapsed(), step_back);
             let passes = self.running_passes.load(Ordering::Relaxed).max(self.options.threads);
-            done = done.saturating_add(bytes.saturating_mul(passes as u64));
-            #[allow(clippy::cast_precision_loss, reason = "a pause needs no last digit")]
-            let due = done as f64 / rate - began.elapsed().as_secs_f64();
-            if due > 0.001 {
+            // The bytes of all passes that share the rate with this one, if they are as fast.
+            if let Some(pause) = pace.pause_after(bytes.saturating_mul(passes as u64), began.elapsed(), rate)
+            {
                 let paused_at_ms = self.now_ms();
-                std::thread::sleep(Duration::from_secs_f64(due.min(1.0)));
+                std::thread::sleep(pause);
                 time.leave_out(self.now_ms().saturating_sub(paused_at_ms));
             }
             time.leave_out(swaps_ms.take());
             time.count(bytes);
-            !self.stop.is_cancelled() && (lane == Lane::Slow || !time.is_slow(self.now_ms()))
+            let is_over = self.stop.is_cancelled() || partition.is_deleted();
+            !is_over && (lane == Lane::Slow || !time.is_slow(self.now_ms()))
         };
         let mut swap = |group| {
             let began_ms = self.now_ms();

@@ -2,6 +2,7 @@
 //! much that a pass needs a second for them.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use uuid::Uuid;
 
@@ -35,6 +36,40 @@ impl PassTime {
 
     pub(super) fn is_slow(&self, now_ms: u64) -> bool {
         now_ms.saturating_sub(self.began_ms) >= self.free_ms.saturating_add(self.bytes / BYTES_PER_MS_MIN)
+    }
+}
+
+/// Keeps one pass to `log.cleaner.io.max.bytes.per.second`. Times count from the beginning of the pass.
+#[derive(Debug)]
+pub(super) struct Pace {
+    bytes_per_second: f64,
+    since: Duration,
+    bytes: u64,
+}
+
+impl Pace {
+    pub(super) fn new(bytes_per_second: f64, now: Duration) -> Self {
+        Self { bytes_per_second, since: now, bytes: 0 }
+    }
+
+    /// Counts bytes, and returns the pause that they need, one second at most. Before each pause it asks for the rate again, and
+    /// forgives what was owed at another one.
+    pub(super) fn pause_after(
+        &mut self,
+        bytes: u64,
+        now: Duration,
+        rate: impl Fn() -> f64,
+    ) -> Option<Duration> {
+        self.bytes = self.bytes.saturating_add(bytes);
+        #[allow(clippy::cast_precision_loss, reason = "a pause needs no last digit")]
+        let due = self.bytes as f64 / self.bytes_per_second - now.saturating_sub(self.since).as_secs_f64();
+        let pause = (due > 0.001).then(|| Duration::from_secs_f64(due.min(1.0)))?;
+        let bytes_per_second = rate();
+        if bytes_per_second.to_bits() != self.bytes_per_second.to_bits() {
+            *self = Self::new(bytes_per_second, now);
+            return None;
+        }
+        Some(pause)
     }
 }
 
@@ -74,6 +109,16 @@ impl TopicTimes {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_pass_that_waits_for_its_rate_follows_a_new_one() {
+        let second = Duration::from_secs(1);
+        let mut pace = Pace::new(10.0, Duration::ZERO);
+        assert_eq!(pace.pause_after(1_000_000, Duration::ZERO, || 10.0), Some(second));
+        assert_eq!(pace.pause_after(100, second, || 1_000.0), None);
+        assert_eq!(pace.pause_after(500, second, || 1_000.0), Some(second / 2));
+        assert_eq!(pace.pause_after(500, second * 2, || 1_000.0), None);
+    }
 
     #[test]
     fn a_pass_is_slow_for_its_time_but_not_for_its_bytes_or_its_pauses() {

@@ -28,6 +28,8 @@ use crate::directories::{Directories, Renamed};
 const COPY_BYTES_MAX: usize = 1 << 20;
 /// A copy waits so long before it looks again whether it may take the replica's place.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
+/// A copy that waits for its rate checks so often whether the rate has changed or the move is over, in milliseconds.
+const RATE_CHECK_MS: u64 = 100;
 /// The last bytes are copied under the partition's lock when they are at most so many, at the first attempt; at each further one
 /// twice as many. A producer may write more than this while the copy is synced, again and again.
 const LAST_BYTES_FIRST: usize = 64 << 10;
@@ -196,10 +198,13 @@ impl<'a> Move<'a> {
         let config = partition.rules().log_config();
         let mut copy = Box::new(Log::create(path, partition.topic_id(), config, Clock::wall_ms())?);
         let rate = || partition.shared().throttles.move_bytes_per_second();
+        // A replica that is deleted or offline has no log.
+        let is_over = || {
+            moving.cancelled.load(Ordering::Acquire) || partition.lock().log.is_none() || stop.is_cancelled()
+        };
         let mut last_bytes_max = LAST_BYTES_FIRST;
         loop {
-            let is_over = moving.cancelled.load(Ordering::Acquire) || partition.is_deleted();
-            if is_over || stop.is_cancelled() {
+            if is_over() {
                 return Err(CopyEnd::Stopped);
             }
             let size_before = copy.size_bytes();
@@ -216,7 +221,7 @@ impl<'a> Move<'a> {
                 std::thread::sleep(RETRY_PAUSE);
             } else {
                 let copied = copy.size_bytes().saturating_sub(size_before);
-                wait_for_rate(copied, rate(), stop);
+                wait_for_rate(copied, rate, is_over, std::thread::sleep);
             }
         }
     }
@@ -382,13 +387,22 @@ impl From<LogError> for CopyEnd {
     }
 }
 
-/// `replica.alter.log.dirs.io.max.bytes.per.second`.
-fn wait_for_rate(bytes: u64, bytes_per_second: u64, stop: &CancellationToken) {
-    let mut wait_ms = bytes.saturating_mul(1_000) / bytes_per_second.max(1);
-    while wait_ms > 0 && !stop.is_cancelled() {
-        let step_ms = wait_ms.min(100);
-        std::thread::sleep(Duration::from_millis(step_ms));
-        wait_ms -= step_ms;
+/// `replica.alter.log.dirs.io.max.bytes.per.second`. At a low rate, one batch can take hours, and other moves need the thread.
+fn wait_for_rate(
+    bytes: u64,
+    bytes_per_second: impl Fn() -> u64,
+    is_over: impl Fn() -> bool,
+    mut sleep: impl FnMut(Duration),
+) {
+    let mut waited_ms = 0;
+    loop {
+        let wait_ms = bytes.saturating_mul(1_000) / bytes_per_second().max(1);
+        let step_ms = wait_ms.saturating_sub(waited_ms).min(RATE_CHECK_MS);
+        if step_ms == 0 || is_over() {
+            return;
+        }
+        sleep(Duration::from_millis(step_ms));
+        waited_ms += step_ms;
     }
 }
 
@@ -416,6 +430,27 @@ mod tests {
             }
         }
         Box::new(log)
+    }
+
+    #[test]
+    fn the_wait_for_the_rate_follows_a_new_rate_and_ends_with_the_move() {
+        // Both changes come after one second.
+        let waited_ms = |later_rate: u64, is_cancelled: bool| {
+            let slept = std::cell::Cell::new(Duration::ZERO);
+            let is_later = || slept.get() >= Duration::from_secs(1);
+            let rate = || if is_later() { later_rate } else { 1_000 };
+            wait_for_rate(
+                900_050,
+                rate,
+                || is_cancelled && is_later(),
+                |pause| slept.set(slept.get() + pause),
+            );
+            slept.get().as_millis()
+        };
+        assert_eq!(waited_ms(1_000, false), 900_050);
+        assert_eq!(waited_ms(100_000, false), 9_000);
+        assert_eq!(waited_ms(u64::MAX, false), 1_000);
+        assert_eq!(waited_ms(1_000, true), 1_000);
     }
 
     /// While a replica is copied, it follows other leaders, which replace what was copied already.
