@@ -283,6 +283,44 @@ fn times_are_found_inside_batches() {
 }
 
 #[test]
+fn the_newest_record_is_found_among_those_that_are_not_deleted() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut log = create(directory.path());
+    // The timestamps go up and down and repeat, but mostly fall.
+    let times: Vec<i64> = (0..150).map(|n| 100 - n / 4 + n * 7 % 11).collect();
+    for times in times.chunks(3) {
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        for time in times {
+            builder.add(*time, None, Some(&[0; 50]), &[]).unwrap();
+        }
+        log.append_as_leader(&BytesMut::from(&builder.finish().unwrap()[..]), LeaderEpoch(0)).unwrap();
+    }
+    for start in 0..=150 {
+        log.increment_log_start_offset(Offset(start)).unwrap();
+        let left = (0..).zip(times.iter().copied()).filter(|(offset, _)| *offset >= start);
+        let expected = left.min_by_key(|(offset, time)| (-time, *offset));
+        let found = log.segments().find_time(TimeQuery::Newest).unwrap();
+        assert_eq!(found.map(|found| (found.offset.0, found.timestamp)), expected, "from {start}");
+    }
+}
+
+#[test]
+fn the_search_for_the_newest_record_goes_over_a_long_segment_in_steps() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut log = create(directory.path());
+    log.set_config(LogConfig::default());
+    for n in 0..10_100 {
+        log.append_as_leader(&batch(&[b"x"], if n == 0 { 20_000 } else { n }, None), LeaderEpoch(0)).unwrap();
+    }
+    log.increment_log_start_offset(Offset(1)).unwrap();
+    let Timed::Batch(first) = log.segments().timed_batch(TimeQuery::Newest, Offset(0)).unwrap() else {
+        panic!("a batch")
+    };
+    assert_eq!(first.continues_at(first.first_record().unwrap()), Some(Offset(10_001)));
+    assert_eq!(log.segments().find_time(TimeQuery::Newest).unwrap().unwrap().offset, Offset(10_099));
+}
+
+#[test]
 fn retention_takes_whole_segments_oldest_first_and_below_the_high_watermark() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = create(directory.path());

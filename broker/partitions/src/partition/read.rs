@@ -153,14 +153,23 @@ pub struct OffsetSearch {
     isolation: Option<Isolation>,
     current_leader_epoch: LeaderEpoch,
     allow_follower: bool,
-    /// The record is not before this offset.
+    /// The search has looked at all records before this offset.
     from: Offset,
+    /// The newest of those records, if the search is for the greatest timestamp.
+    newest: Option<Found>,
 }
 
 impl OffsetSearch {
     /// `isolation` none: a follower, which sees the whole log.
     pub fn new(query: OffsetQuery, isolation: Option<Isolation>, current_leader_epoch: LeaderEpoch) -> Self {
-        Self { query, isolation, current_leader_epoch, allow_follower: false, from: Offset::ZERO }
+        Self {
+            query,
+            isolation,
+            current_leader_epoch,
+            allow_follower: false,
+            from: Offset::ZERO,
+            newest: None,
+        }
     }
 
     /// For tools that inspect replicas: a follower answers too, and records count before they are committed.
@@ -502,7 +511,7 @@ impl Reader<'_> {
         &self,
         search: OffsetSearch,
     ) -> Result<ControlFlow<FoundOffset, OffsetSearch>, ErrorCode> {
-        let OffsetSearch { query, isolation, current_leader_epoch, allow_follower, from } = search;
+        let OffsetSearch { query, isolation, current_leader_epoch, allow_follower, from, newest } = search;
         let go_on = |from| Ok(Continue(OffsetSearch { from, ..search }));
         let state = self.partition.lock();
         self.check_reader(&state, current_leader_epoch, allow_follower)?;
@@ -542,10 +551,16 @@ impl Reader<'_> {
         }
         let timed = log.segments().timed_batch(time, from).map_err(|error| error.code())?;
         drop(state);
+        let answer = |found: Option<Found>| match found {
+            Some(Found { timestamp, offset, leader_epoch }) if offset < reach.end_offset => {
+                Ok(Break(FoundOffset { timestamp, offset, leader_epoch }))
+            }
+            _ => reach.is_known.map(|()| Break(FoundOffset::NONE)),
+        };
         let batch = match timed {
             Timed::Batch(batch) => batch,
             Timed::NothingBefore(offset) => return go_on(offset),
-            Timed::Nothing => return reach.is_known.map(|()| Break(FoundOffset::NONE)),
+            Timed::Nothing => return answer(newest),
         };
         // Reading a batch can take long, so the partition is not locked meanwhile.
         let found = batch.first_record().map_err(|error| {
@@ -553,12 +568,10 @@ impl Reader<'_> {
             let role = self.check_reader(&self.partition.lock(), current_leader_epoch, allow_follower);
             role.err().unwrap_or(error.code())
         })?;
-        match found {
-            Some(Found { timestamp, offset, leader_epoch }) if offset < reach.end_offset => {
-                Ok(Break(FoundOffset { timestamp, offset, leader_epoch }))
-            }
-            None => go_on(batch.next_offset()),
-            Some(_) => reach.is_known.map(|()| Break(FoundOffset::NONE)),
+        let newest = Found::newest(newest, found);
+        match batch.continues_at(newest) {
+            Some(from) => Ok(Continue(OffsetSearch { from, newest, ..search })),
+            None => answer(newest),
         }
     }
 
