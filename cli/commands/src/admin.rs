@@ -38,7 +38,7 @@ pub(crate) struct Admin {
 }
 
 impl Admin {
-    /// Connects to the first server that can be reached.
+    /// Connects to the first server that answers. If none does, the call itself reports what is wrong with one that can be reached.
     pub(crate) async fn connect(session: &Session) -> Result<Self, Failure> {
         if session.is_bootstrap_alone && !session.bootstrap.is_empty() {
             let message = "this command needs a gRPC address, but --bootstrap takes Kafka addresses";
@@ -47,11 +47,16 @@ impl Admin {
             ));
         }
         let mut reasons = Vec::new();
-        for server in &session.servers {
+        let mut silent = None;
+        for (number, server) in (1..).zip(&session.servers) {
             match Self::connect_to(server, session).await {
-                Ok(admin) => return Ok(admin),
+                Ok(admin) if number == session.servers.len() || admin.answers().await => return Ok(admin),
+                Ok(admin) => silent = silent.or(Some(admin)),
                 Err(reason) => reasons.push(format!("{server}: {reason}")),
             }
+        }
+        if let Some(admin) = silent {
+            return Ok(admin);
         }
         let message = format!("cannot reach any server: {}", reasons.join("; "));
         Err(Failure::new(message).hint(way_out(&reasons)).of_connection())
@@ -74,6 +79,16 @@ impl Admin {
         };
         let client = AdminClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         Ok(Self { client, server: server.to_owned(), timeout })
+    }
+
+    /// The kernel accepts connections for a frozen node too, and a starting node has no metadata yet. A refusal is an answer.
+    async fn answers(&self) -> bool {
+        let mut client = self.client.clone();
+        let asked = client.describe_features(proto::DescribeFeaturesRequest {});
+        let answer = tokio::time::timeout(self.timeout.min(CONNECT_TIMEOUT), asked).await;
+        answer.is_ok_and(|answer| {
+            answer.err().is_none_or(|status| status.code() != Code::Unavailable && !is_broken(&status))
+        })
     }
 
     /// For calls that take longer than others.
@@ -434,18 +449,29 @@ mod tests {
         assert_eq!(late.to_string(), "h:1 did not respond within 2s");
     }
 
-    #[tokio::test]
-    async fn a_server_that_is_not_there_is_named() {
-        let session = Session {
-            servers: vec!["127.0.0.1:1".into()],
+    fn session(servers: &[&str]) -> Session {
+        Session {
+            servers: servers.iter().map(|server| (*server).to_owned()).collect(),
             bootstrap: Vec::new(),
             is_bootstrap_alone: false,
             timeout: Duration::from_secs(1),
             timeout_given: None,
             access: crate::access::Access::default(),
             output: crate::output::Output { format: crate::output::Format::Table, quiet: false },
-        };
-        let failure = Admin::connect(&session).await.unwrap_err().to_string();
+        }
+    }
+
+    #[tokio::test]
+    async fn a_frozen_server_is_passed_over_if_there_is_another() {
+        let listeners = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+        let [frozen, next] = listeners.each_ref().map(|listener| listener.local_addr().unwrap().to_string());
+        assert_eq!(Admin::connect(&session(&[&frozen, &next])).await.unwrap().server, next);
+        assert_eq!(Admin::connect(&session(&[&frozen, "127.0.0.1:1"])).await.unwrap().server, frozen);
+    }
+
+    #[tokio::test]
+    async fn a_server_that_is_not_there_is_named() {
+        let failure = Admin::connect(&session(&["127.0.0.1:1"])).await.unwrap_err().to_string();
         assert!(failure.contains("127.0.0.1:1: Connection refused"), "{failure}");
     }
 }
