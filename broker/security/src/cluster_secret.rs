@@ -67,19 +67,24 @@ impl ClusterSecret {
         Ok(Self(Arc::new([key.map_err(|_| io::Error::other("cannot get random bytes"))?])))
     }
 
-    /// The caller's side; returns the protected connection. An error of the kind `PermissionDenied`: the other has another secret, or
-    /// none.
+    /// The caller's side; returns the protected connection. A server refuses a proof by closing the connection, so the caller
+    /// cannot tell that from a crash.
     pub(super) async fn greet(&self, mut stream: Box<dyn PeerStream>) -> io::Result<Box<dyn PeerStream>> {
         let refused = || {
             io::Error::new(io::ErrorKind::PermissionDenied, "the other node does not know this node's secret")
         };
+        let closed = |_: io::Error| {
+            let text =
+                "the other node closed the connection: it has stopped, or it has refused this node's secret";
+            io::Error::new(io::ErrorKind::ConnectionAborted, text)
+        };
         let Some(key) = self.0.first() else { return Err(refused()) };
         stream.write_all(&GREETING).await?;
-        let (mut stream, binding) = anonymous::connect(stream).await.map_err(|_| refused())?;
+        let (mut stream, binding) = anonymous::connect(stream).await.map_err(closed)?;
         stream.write_all(hmac::sign(key, &proven("caller", &binding)).as_ref()).await?;
         stream.flush().await?;
         let mut proof = [0; PROOF_BYTES];
-        stream.read_exact(&mut proof).await.map_err(|_| refused())?;
+        stream.read_exact(&mut proof).await.map_err(closed)?;
         hmac::verify(key, &proven("server", &binding), &proof).map_err(|_| refused())?;
         Ok(Box::new(stream))
     }
@@ -182,9 +187,7 @@ mod tests {
     const OTHER: &str = "another-secret-that-is-long-enough-too";
 
     async fn greets(secret: &str, stream: DuplexStream) -> bool {
-        let greeted = ClusterSecret::parse(secret).unwrap().greet(Box::new(stream)).await;
-        assert!(greeted.as_ref().err().is_none_or(|error| error.kind() == io::ErrorKind::PermissionDenied));
-        greeted.is_ok()
+        ClusterSecret::parse(secret).unwrap().greet(Box::new(stream)).await.is_ok()
     }
 
     async fn after_greeting(mut stream: DuplexStream) -> DuplexStream {
@@ -212,6 +215,16 @@ mod tests {
         let both = format!("{ONE}\n{OTHER}\n");
         assert_eq!(meet(&both, ONE).await, (true, true));
         assert_eq!(meet(OTHER, &both).await, (true, true));
+    }
+
+    #[tokio::test]
+    async fn a_node_that_dies_is_not_said_to_have_another_secret() {
+        let (caller, server) = duplex(4096);
+        let secret = ClusterSecret::parse(ONE).unwrap();
+        let dies = async { drop(after_greeting(server).await) };
+        let (greeted, ()) = tokio::join!(secret.greet(Box::new(caller)), dies);
+        let error = greeted.map(drop).unwrap_err();
+        assert_ne!(error.kind(), io::ErrorKind::PermissionDenied, "{error}");
     }
 
     /// The stranger has the address of a node that is down, and passes the proof of a caller on to another node.

@@ -535,7 +535,7 @@ async fn greet_node(
                 tracing::warn!(
                     address,
                     left_out,
-                    "{error}: ottla.cluster.secret must be the same on all nodes; while you add it to them one by one, use ottla.cluster.secret.required=false"
+                    "{error}. If this continues, check that ottla.cluster.secret is the same on all nodes; while you add it to them one by one, use ottla.cluster.secret.required=false"
                 );
             }
             Err(error)
