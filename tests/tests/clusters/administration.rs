@@ -113,8 +113,12 @@ fn a_partition_moves_and_leadership_follows_on_request() {
     run(&cluster, &["partition", "elect", "t:0"]);
     assert_eq!(Some(cluster.leader("t", 0).unwrap()), new);
     assert_eq!(values(&cluster), expected);
+    // What a command leaves behind if it dies while it watches.
+    run(&cluster, &["topic", "alter", "t", "--set", "leader.replication.throttled.replicas=*"]);
     let refused = cluster.ottla(&["partition", "move", "t:0", "--cancel"]).unwrap();
     assert!(refused.stderr.contains("no reassignment is in progress"), "{}", refused.stderr);
+    let configs = json(&cluster, &["topic", "describe", "t"])["topics"][0]["configs"].clone();
+    assert_eq!(configs, serde_json::json!({}), "--cancel lifts the throttle too");
 }
 
 /// Features go down and up, and not where they cannot.

@@ -1,7 +1,7 @@
 //! `ottla partition move`.
 
 use clap::Args;
-use ottla_proto::admin::{AlterConfigsRequest, ConfigScope, PartitionMove};
+use ottla_proto::admin::{AlterConfigsRequest, ConfigScope, PartitionMove, Topic};
 use serde::Serialize;
 
 use super::{Target, check, progress, resolve, target};
@@ -29,13 +29,13 @@ pub(crate) struct Move {
     /// Brokers that should have a replica, preferred leader first
     #[arg(long, value_delimiter = ',', value_name = "1,2,3", required_unless_present = "cancel")]
     to: Vec<i32>,
-    /// Limit the move to this many bytes per second per broker; the limit is removed when the move is complete
+    /// Limit the move to this many bytes per second per broker; the command removes the limit when the move is complete. If it is interrupted, --cancel does
     #[arg(long, value_name = "BYTES", value_parser = parse::bytes, requires = "watch")]
     throttle: Option<u64>,
     /// Wait until the move is complete
     #[arg(long)]
     watch: bool,
-    /// Cancel the move
+    /// Cancel the move, and remove the topic's throttle once none of its partitions is moving
     #[arg(long, conflicts_with_all = ["to", "throttle", "watch"])]
     cancel: bool,
 }
@@ -57,13 +57,17 @@ struct Moved {
 impl Move {
     pub(super) async fn run(&self, session: &Session, mut admin: Admin) -> anyhow::Result<()> {
         let partitions = resolve(&mut admin, std::slice::from_ref(&self.target)).await?;
-        let throttle = match self.throttle {
-            Some(rate) => Some(Throttle::begin(&mut admin, &self.target.topic, rate).await?),
-            None => None,
-        };
+        let topic = &self.target.topic;
+        if let Some(rate) = self.throttle {
+            throttle(&mut admin, topic, rate).await?;
+        }
         let moved = self.start(session, &mut admin, &partitions).await;
-        if let Some(throttle) = throttle {
-            throttle.end(&mut admin).await?;
+        // Also if there was nothing to cancel: the move may have ended after the command that watched it.
+        if self.throttle.is_some() || self.cancel {
+            let hint = format!(
+                "the topic may still be throttled: 'ottla partition move {topic} --cancel' ends its moves and removes the throttle"
+            );
+            self.lift_throttle(&mut admin).await.map_err(|failure| failure.hint(hint))?;
         }
         moved?;
         let state = match (self.cancel, self.watch) {
@@ -106,60 +110,53 @@ impl Move {
         }
         Ok(())
     }
-}
 
-/// Settings that hold a move back, to be taken away again.
-struct Throttle {
-    brokers: Vec<String>,
-    topic: String,
-}
-
-impl Throttle {
-    async fn begin(admin: &mut Admin, topic: &str, rate: u64) -> Result<Self, Failure> {
-        let brokers = admin.describe_cluster().await?.brokers;
-        let brokers: Vec<String> = brokers.into_iter().map(|broker| broker.id.to_string()).collect();
-        let set =
-            |names: [&str; 2], value: &str| names.map(|name| (name.to_owned(), value.to_owned())).into();
-        for broker in &brokers {
-            admin
-                .alter_configs(AlterConfigsRequest {
-                    scope: ConfigScope::Broker.into(),
-                    name: broker.clone(),
-                    set: set(RATES, &rate.to_string()),
-                    ..Default::default()
-                })
-                .await?;
+    /// The topic's settings go last, because they show that there is something left to remove.
+    async fn lift_throttle(&self, admin: &mut Admin) -> Result<(), Failure> {
+        let unset = |scope: ConfigScope, name: String, settings: [&str; 2]| AlterConfigsRequest {
+            scope: scope.into(),
+            name,
+            unset: settings.map(str::to_owned).to_vec(),
+            ..Default::default()
+        };
+        let topics = admin.describe_topics(Vec::new()).await?;
+        let (own, others): (Vec<_>, Vec<_>) = topics
+            .iter()
+            .filter(|topic| is_throttled(topic))
+            .partition(|topic| topic.name == self.target.topic);
+        if self.cancel && own.into_iter().all(is_moving) {
+            return Ok(());
         }
+        // All topics share the brokers' rates.
+        if !others.into_iter().any(is_moving) {
+            for broker in admin.describe_cluster().await?.brokers {
+                admin.alter_configs(unset(ConfigScope::Broker, broker.id.to_string(), RATES)).await?;
+            }
+        }
+        admin.alter_configs(unset(ConfigScope::Topic, self.target.topic.clone(), REPLICAS)).await
+    }
+}
+
+/// Holds back the moves of a topic.
+async fn throttle(admin: &mut Admin, topic: &str, rate: u64) -> Result<(), Failure> {
+    let set = |scope: ConfigScope, name: String, settings: [&str; 2], value: &str| AlterConfigsRequest {
+        scope: scope.into(),
+        name,
+        set: settings.map(|setting| (setting.to_owned(), value.to_owned())).into(),
+        ..Default::default()
+    };
+    for broker in admin.describe_cluster().await?.brokers {
         admin
-            .alter_configs(AlterConfigsRequest {
-                scope: ConfigScope::Topic.into(),
-                name: topic.to_owned(),
-                set: set(REPLICAS, "*"),
-                ..Default::default()
-            })
+            .alter_configs(set(ConfigScope::Broker, broker.id.to_string(), RATES, &rate.to_string()))
             .await?;
-        Ok(Self { brokers, topic: topic.to_owned() })
     }
+    admin.alter_configs(set(ConfigScope::Topic, topic.to_owned(), REPLICAS, "*")).await
+}
 
-    async fn end(self, admin: &mut Admin) -> Result<(), Failure> {
-        let unset = |names: [&str; 2]| names.map(str::to_owned).to_vec();
-        for broker in self.brokers {
-            admin
-                .alter_configs(AlterConfigsRequest {
-                    scope: ConfigScope::Broker.into(),
-                    name: broker,
-                    unset: unset(RATES),
-                    ..Default::default()
-                })
-                .await?;
-        }
-        admin
-            .alter_configs(AlterConfigsRequest {
-                scope: ConfigScope::Topic.into(),
-                name: self.topic,
-                unset: unset(REPLICAS),
-                ..Default::default()
-            })
-            .await
-    }
+fn is_throttled(topic: &Topic) -> bool {
+    REPLICAS.iter().any(|setting| topic.configs.contains_key(*setting))
+}
+
+fn is_moving(topic: &Topic) -> bool {
+    topic.partitions.iter().any(progress::is_moving)
 }
