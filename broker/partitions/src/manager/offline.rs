@@ -21,6 +21,7 @@ use std::sync::Arc;
 
 use ottla_ids::Offset;
 use ottla_link::Clock;
+use ottla_link::log_limit::LogLimit;
 use ottla_log::{Log, OpenOptions};
 use parking_lot::Mutex;
 
@@ -183,7 +184,12 @@ fn open_again(replica: &Partition, end_offset: Offset) -> Outcome {
         return Outcome::Never;
     };
     let Some(path) = Directories::place_of(topic, replica.id(), &log_dir) else {
-        tracing::error!(%topic, partition = index, directory = %log_dir.path().display(), "the directory of the replica is missing or cannot be read; the partition stays offline");
+        static MISSING: LogLimit = LogLimit::of_troubles();
+        if let Some(left_out) = MISSING.line(&replica.id()) {
+            tracing::error!(%topic, partition = index, directory = %log_dir.path().display(), left_out,
+                "the directory of the replica is missing or cannot be read, so the replica stays offline. Put it back or correct its \
+                 permissions. If it was deleted, restart this node, which then copies the records from another replica");
+        }
         return Outcome::Later;
     };
     let options = OpenOptions {
