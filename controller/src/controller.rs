@@ -170,7 +170,7 @@ pub struct Controller {
     store: SledStore,
     machine: StateMachine,
     leadership: Leadership,
-    network: Network,
+    changes: QuorumChanges,
     decided: Arc<Decided>,
     raft_service: RaftServer<RaftService>,
     service: ControllerServer<ControllerService>,
@@ -377,7 +377,7 @@ impl Controller {
         };
         let waits_for = Arc::default();
         let controller = Self {
-            network: network.clone(),
+            changes: changes.clone(),
             waits_for: Arc::clone(&waits_for),
             identity: Arc::clone(&identity),
             raft: raft.clone(),
@@ -435,9 +435,9 @@ impl Controller {
 
     /// A source of the page that `/metrics` shows of this controller.
     pub fn metrics(&self) -> impl Fn() -> String + Send + Sync + 'static {
-        let (raft, machine, sync) = (self.raft.clone(), self.machine.clone(), self.store.sync_times());
+        let (quorum, machine, sync) = (self.changes.clone(), self.machine.clone(), self.store.sync_times());
         let decided = Arc::clone(&self.decided);
-        move || metrics::page(&raft, &machine.image(), machine.is_unreadable(), &sync, &decided)
+        move || metrics::page(&quorum, &machine.image(), machine.is_unreadable(), &sync, &decided)
     }
 
     /// Adds the services of this crate to those of a listener.
@@ -548,7 +548,8 @@ impl Controller {
         let mut leaders = self.leadership.watch();
         let taken =
             leaders.wait_for(|leader| leader.as_ref().is_some_and(|leader| leader.node_id != own.node_id));
-        let address = self.network.address(metrics.membership_config.membership(), *next).unwrap_or_default();
+        let address =
+            self.changes.network.address(metrics.membership_config.membership(), *next).unwrap_or_default();
         let has_ended = async {
             tokio::time::sleep(SUCCESSOR_CHECK).await;
             while !refuses(&address, SUCCESSOR_CHECK).await {

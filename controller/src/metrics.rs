@@ -1,9 +1,9 @@
 //! Metrics of the quorum at `/metrics`: Kafka's `kafka.controller:type=KafkaController` and `raft-metrics`.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use openraft::async_runtime::WatchReceiver;
 use ottla_metadata::image::MetadataImage;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::encode;
@@ -15,7 +15,7 @@ use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
 use crate::leader::Decided;
-use crate::state_machine::Raft;
+use crate::quorum::QuorumChanges;
 
 /// Upper bounds of sync times, in seconds.
 const SYNC_SECONDS: [f64; 10] = [0.000_1, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.05, 0.1, 0.5, 1.0];
@@ -44,6 +44,18 @@ struct NodeLabel {
 /// Entries of the log that each other controller lacks. A collector, as a family without series would have no name either.
 #[derive(Debug)]
 struct FollowerLags(Vec<(NodeLabel, i64)>);
+
+impl FollowerLags {
+    /// A node that has changed its disk is a member twice, but a series must not occur twice. The larger lag counts.
+    fn of(members: impl Iterator<Item = (i32, i64)>) -> Self {
+        let mut lags = BTreeMap::new();
+        for (node, lag) in members {
+            let largest = lags.entry(node).or_insert(lag);
+            *largest = lag.max(*largest);
+        }
+        Self(lags.into_iter().map(|(node, lag)| (NodeLabel { node }, lag)).collect())
+    }
+}
 
 impl Collector for FollowerLags {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
@@ -88,14 +100,14 @@ fn count(image: &MetadataImage) -> Counts {
 /// The page of one controller, in the OpenMetrics text format. Every controller says what it has applied; who sums over
 /// nodes takes the one that leads (`ottla_controller_active == 1`).
 pub(crate) fn page(
-    raft: &Raft,
+    quorum: &QuorumChanges,
     image: &MetadataImage,
     is_unreadable: bool,
     sync: &SyncTimes,
     decided: &Decided,
 ) -> String {
     let mut registry = Registry::with_prefix("ottla_controller");
-    let metrics = raft.metrics().borrow_watched().clone();
+    let metrics = quorum.metrics();
     let index = |id: Option<&openraft::alias::LogIdOf<crate::types::TypeConfig>>| {
         id.map_or(-1, |id| i64::try_from(id.index).unwrap_or(i64::MAX))
     };
@@ -105,11 +117,17 @@ pub(crate) fn page(
     let whole = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
     let term = i64::try_from(metrics.current_term).unwrap_or(i64::MAX);
     let leader = metrics.current_leader.as_ref().map_or(-1, |id| i64::from(id.node_id));
-    let voters = metrics.membership_config.membership().voter_ids().count();
+    let voters = || metrics.membership_config.membership().voter_ids();
+    let silent = voters().filter(|id| quorum.is_silent(&metrics, *id)).count();
     for (name, help, value) in [
         ("active", "1 if this controller leads the metadata quorum", i64::from(is_leader)),
         ("quorum_leader", "Node id of the active controller; -1 if unknown", leader),
-        ("quorum_voters", "Voters of the metadata quorum", whole(voters)),
+        ("quorum_voters", "Voters of the metadata quorum", whole(voters().count())),
+        (
+            "quorum_silent_voters",
+            "Voters that do not respond; reported by the active controller",
+            whole(silent),
+        ),
         ("raft_term", "Raft term, which is also the controller epoch", term),
         ("raft_last_log_index", "Last index in this controller's metadata log", last),
         (
@@ -162,8 +180,8 @@ pub(crate) fn page(
     // Known where it leads; all others have no series.
     let followers = metrics.replication.iter().flatten().filter(|(id, _)| **id != metrics.id);
     let lag = |at: Option<&_>| last.saturating_sub(index(at));
-    let lags = followers.map(|(id, at)| (NodeLabel { node: id.node_id }, lag(at.as_ref()))).collect();
-    registry.register_collector(Box::new(FollowerLags(lags)));
+    let lags = followers.map(|(id, at)| (id.node_id, lag(at.as_ref())));
+    registry.register_collector(Box::new(FollowerLags::of(lags)));
     registry.register("sync_seconds", "Time to flush the metadata log to disk", sync.0.clone());
     let mut text = String::new();
     if let Err(error) = encode(&mut text, &registry) {
@@ -179,5 +197,12 @@ mod tests {
     #[test]
     fn an_empty_cluster_counts_nothing() {
         assert_eq!(count(&MetadataImage::default()), Counts::default());
+    }
+
+    #[test]
+    fn a_node_with_two_disks_has_one_lag() {
+        let lags = FollowerLags::of([(1, 8), (2, 3), (1, 0)].into_iter());
+        let lags: Vec<_> = lags.0.iter().map(|(label, lag)| (label.node, *lag)).collect();
+        assert_eq!(lags, [(1, 8), (2, 3)]);
     }
 }

@@ -100,6 +100,22 @@ tests:
               description: Nobody can change anything, no leaders are elected, and brokers stop accepting records when their leases end.
               runbook: docs/runbook.md#ottlanoactivecontroller
 
+  - name: a vote that stays missing is reported, but a restart is not
+    interval: 1m
+    input_series:
+      - {series: 'ottla_controller_quorum_silent_voters{job="ottla", instance="a"}', values: "0x20"}
+      - {series: 'ottla_controller_quorum_silent_voters{job="ottla", instance="b"}', values: "1x2 0x2 1x14"}
+    alert_rule_test:
+      - {alertname: OttlaVoterMissing, eval_time: 7m, exp_alerts: []}
+      - alertname: OttlaVoterMissing
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {job: ottla, severity: ticket}
+            exp_annotations:
+              summary: 1 voters do not respond to the active controller
+              description: If the quorum loses its majority, the cluster stops accepting records. Do not restart another controller.
+              runbook: docs/runbook.md#ottlavotermissing
+
   - name: a disk that is nearly full and still filling is reported, but one that is only nearly full is not
     interval: 5m
     input_series:

@@ -184,6 +184,39 @@ fn a_wiped_disk_is_a_new_member() {
     assert_topics(&cluster, &topics);
 }
 
+/// A start before the disk is mounted gives the node's vote to the empty directory. Its broker serves, but the cluster is not healthy.
+#[test]
+fn a_node_that_has_lost_its_vote_makes_the_cluster_unhealthy() {
+    let mut cluster = Cluster::start(3, &[]).unwrap();
+    let disks = |quorum: &Value| -> Vec<Value> {
+        let voters = quorum["voters"].as_array().unwrap().iter();
+        voters.filter(|voter| voter["node_id"] == 3).map(|voter| voter["directory_id"].clone()).collect()
+    };
+    let real = disks(&await_members(&cluster, &[1, 2, 3], &[]));
+    let node = cluster.node(3).unwrap();
+    let (data, unmounted) = (node.data_directory(), node.directory().join("unmounted"));
+    node.stop().unwrap();
+    std::fs::rename(&data, &unmounted).unwrap();
+    node.start().unwrap();
+    eventually(LIMIT, "the empty directory votes", || {
+        Ok(status(&cluster).filter(|quorum| disks(quorum).len() == 1 && disks(quorum) != real))
+    })
+    .unwrap();
+    cluster.await_brokers(3).unwrap();
+    let node = cluster.node(3).unwrap();
+    node.stop().unwrap();
+    std::fs::remove_dir_all(&data).unwrap();
+    std::fs::rename(&unmounted, &data).unwrap();
+    node.start().unwrap();
+    eventually(LIMIT, "the status says what to do", || {
+        let shown = cluster.ottla(&["cluster", "status"])?;
+        Ok((shown.code == Some(1) && shown.stdout.contains("'ottla quorum add 3'")).then_some(()))
+    })
+    .unwrap_or_else(|error| panic!("{error:#}\n{}", logs(&cluster)));
+    change(&cluster, &["add", "3"]);
+    cluster.ottla(&["--timeout", "40s", "cluster", "await", "--healthy"]).unwrap().ok().unwrap();
+}
+
 /// `quorum transfer` has the node lead that is named; a leader that is stopped hands over before it ends.
 #[test]
 fn leadership_goes_where_it_is_sent_and_a_leader_that_stops_hands_over() {

@@ -130,6 +130,7 @@ pub(crate) async fn quorum(
             "lag": (reply.high_watermark - member.log_end_offset).max(0),
             "last_fetch_ms": member.last_fetch_ms,
             "last_caught_up_ms": member.last_caught_up_ms,
+            "is_silent": member.is_silent,
         })
     };
     Ok(Json(json!({
@@ -138,6 +139,7 @@ pub(crate) async fn quorum(
         "high_watermark": reply.high_watermark,
         "voters": reply.voters.iter().map(member).collect::<Vec<_>>(),
         "observers": reply.observers.iter().map(member).collect::<Vec<_>>(),
+        "troubles": quorum::troubles(&reply),
     })))
 }
 

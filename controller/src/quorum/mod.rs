@@ -106,7 +106,7 @@ fn voters_of(membership: &Membership) -> BTreeSet<RaftId> {
 }
 
 impl QuorumChanges {
-    pub(super) fn metrics(&self) -> Metrics {
+    pub(crate) fn metrics(&self) -> Metrics {
         self.raft.metrics().borrow_watched().clone()
     }
 
@@ -475,6 +475,11 @@ impl QuorumChanges {
 
     pub(super) fn is_up(&self, metrics: &Metrics, id: RaftId) -> bool {
         heard(metrics, id).is_some_and(|ago| ago < self.down_after)
+    }
+
+    /// Whether this controller leads, and a member does not answer it. Only the leader hears of the others.
+    pub(crate) fn is_silent(&self, metrics: &Metrics, id: RaftId) -> bool {
+        metrics.heartbeat.is_some() && !self.is_up(metrics, id)
     }
 }
 

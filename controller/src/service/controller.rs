@@ -267,7 +267,7 @@ impl proto::controller_server::Controller for ControllerService {
         // A node has caught up when it quickly gets what the log has now. Under load, no node ever has everything.
         let asked_end = position(self.raft.metrics().borrow_watched().last_log_index);
         for _ in 0..CATCH_UP_LOOKS {
-            let reply = describe_quorum(&self.raft, self.leadership.leader(), asked_end);
+            let reply = describe_quorum(&self.changes, self.leadership.leader(), asked_end);
             let is_late =
                 |voter: &proto::QuorumMember| voter.last_fetch_ms >= 0 && voter.last_caught_up_ms < 0;
             if !self.raft.is_leader() || !reply.voters.iter().any(is_late) {
@@ -275,7 +275,7 @@ impl proto::controller_server::Controller for ControllerService {
             }
             tokio::time::sleep(CATCH_UP_PAUSE).await;
         }
-        Ok(Response::new(describe_quorum(&self.raft, self.leadership.leader(), asked_end)))
+        Ok(Response::new(describe_quorum(&self.changes, self.leadership.leader(), asked_end)))
     }
 
     async fn change_quorum(
@@ -348,8 +348,12 @@ fn position(index: Option<u64>) -> i64 {
 }
 
 /// `asked_end`: who has the log up to there counts as caught up.
-fn describe_quorum(raft: &Raft, leader: Option<Leader>, asked_end: i64) -> proto::DescribeQuorumReply {
-    let metrics = raft.metrics().borrow_watched().clone();
+fn describe_quorum(
+    changes: &QuorumChanges,
+    leader: Option<Leader>,
+    asked_end: i64,
+) -> proto::DescribeQuorumReply {
+    let metrics = changes.metrics();
     let own_end = position(metrics.last_log_index);
     let membership = metrics.membership_config.membership();
     let member = |id: RaftId, endpoint: String| {
@@ -376,6 +380,7 @@ fn describe_quorum(raft: &Raft, leader: Option<Leader>, asked_end: i64) -> proto
             last_fetch_ms: fetched_ms,
             last_caught_up_ms: if is_behind { -1 } else { fetched_ms },
             endpoint,
+            is_silent: changes.is_silent(&metrics, id),
         }
     };
     let all: Vec<_> = membership.nodes().map(|(id, node)| (*id, node.addr.clone())).collect();

@@ -19,11 +19,14 @@ fn scrape(port: u16) -> BTreeMap<String, String> {
         assert!(!name.contains("_ms") && !name.ends_with("_total"), "{name}");
     }
     assert_eq!(page.matches("# EOF").count(), 1);
-    page.lines()
-        .filter(|line| !line.starts_with('#'))
-        .filter_map(|line| line.rsplit_once(' '))
-        .map(|(name, value)| (name.to_owned(), value.to_owned()))
-        .collect()
+    // The headers of the response come first.
+    let lines = page.lines().filter(|line| !line.starts_with('#'));
+    let mut samples = BTreeMap::new();
+    for (name, value) in lines.filter_map(|line| line.rsplit_once(' ')) {
+        let is_new = samples.insert(name.to_owned(), value.to_owned()).is_none();
+        assert!(is_new || !name.starts_with("ottla_"), "{name} is there twice");
+    }
+    samples
 }
 
 fn page_of(port: u16) -> String {

@@ -18,12 +18,14 @@ use ottla_wire::id::ShownId;
 use tokio::sync::Mutex;
 
 use super::error::given;
-use super::{AdminError, Node, Requester};
+use super::{AdminError, Node, Requester, quorum};
 
 /// Partitions of each kind of trouble that are named.
 const TROUBLE_MAX: usize = 1_000;
 /// A broker that does not tell of its replicas within this time is left out of the answer.
 const REPLICAS_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the active controller may take to describe the quorum.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The last overview of the cluster, with the partitions in trouble and without them.
 #[derive(Default)]
@@ -70,7 +72,8 @@ pub async fn describe(
     let sees_trouble = node.rights.access(by)?.has_cluster(Operation::Describe);
     let mut reply = overview.get(node, sees_trouble).await;
     if sees_trouble && ask_leaders {
-        add_unserved(node, &mut reply).await;
+        let ((), troubles) = tokio::join!(add_unserved(node, &mut reply), quorum_troubles(node));
+        reply.quorum_troubles = troubles;
     }
     Ok(reply)
 }
@@ -101,6 +104,14 @@ pub async fn unregister_broker(
     let command = controller::UnregisterBroker { broker_id: given(broker_id, "broker_id")? };
     node.changes.submit(&by.principal, command).await?;
     Ok(())
+}
+
+/// Only the active controller knows which voters answer.
+async fn quorum_troubles(node: &Node) -> Vec<String> {
+    match tokio::time::timeout(QUORUM_TIMEOUT, quorum::ask_leader(node)).await {
+        Ok(Ok(described)) => quorum::troubles(&described),
+        _ => vec!["no response from the active controller".to_owned()],
+    }
 }
 
 /// Adds what brokers lead and do not serve yet: only they know.

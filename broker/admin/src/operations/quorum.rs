@@ -26,6 +26,10 @@ const ANY: i32 = -1;
 /// The quorum as its leader sees it.
 pub async fn describe(node: &Node, by: &Requester) -> Result<proto::DescribeQuorumReply, AdminError> {
     node.rights.check_cluster(by, Operation::Describe)?;
+    ask_leader(node).await
+}
+
+pub(super) async fn ask_leader(node: &Node) -> Result<proto::DescribeQuorumReply, AdminError> {
     let quorum = node.controller.describe_quorum().await.map_err(OperationError::from)?;
     let members = |members: Vec<QuorumMember>| members.into_iter().map(member).collect();
     Ok(proto::DescribeQuorumReply {
@@ -35,6 +39,21 @@ pub async fn describe(node: &Node, by: &Requester) -> Result<proto::DescribeQuor
         voters: members(quorum.voters),
         observers: members(quorum.observers),
     })
+}
+
+/// Which votes the quorum lacks, a sentence each. A node can run, and its broker can serve, while its vote is missing.
+pub fn troubles(quorum: &proto::DescribeQuorumReply) -> Vec<String> {
+    let trouble = |id: i32| {
+        if quorum.observers.iter().any(|observer| observer.node_id == id && !observer.is_silent) {
+            format!(
+                "controller {id} has no vote, because it runs with another disk than before: check that the \
+                 right disk is mounted, then run 'ottla quorum add {id}'"
+            )
+        } else {
+            format!("no response from controller {id}")
+        }
+    };
+    quorum.voters.iter().filter(|voter| voter.is_silent).map(|voter| trouble(voter.node_id)).collect()
 }
 
 /// Adds or removes a voter, or lets another one lead.
@@ -87,5 +106,33 @@ fn member(member: QuorumMember) -> proto::QuorumMember {
         last_fetch_ms: member.last_fetch_ms,
         last_caught_up_ms: member.last_caught_up_ms,
         endpoint: member.endpoint,
+        is_silent: member.is_silent,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn troubles_of(voters: &[(i32, bool)], observers: &[(i32, bool)]) -> Vec<String> {
+        let member = |&(node_id, is_silent): &(i32, bool)| proto::QuorumMember {
+            node_id,
+            is_silent,
+            ..Default::default()
+        };
+        troubles(&proto::DescribeQuorumReply {
+            voters: voters.iter().map(member).collect(),
+            observers: observers.iter().map(member).collect(),
+            ..Default::default()
+        })
+    }
+
+    #[test]
+    fn a_missing_vote_is_named_with_its_reason() {
+        assert_eq!(troubles_of(&[(1, false), (2, false)], &[(1, true), (4, true)]), Vec::<String>::new());
+        let voters = [(1, true), (2, false), (3, false)];
+        assert_eq!(troubles_of(&voters, &[(1, true), (4, false)]), ["no response from controller 1"]);
+        let replaced = troubles_of(&voters, &[(1, false)]).concat();
+        assert!(replaced.ends_with("run 'ottla quorum add 1'"), "{replaced}");
     }
 }

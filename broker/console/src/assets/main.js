@@ -4,7 +4,7 @@ import { get, keepLogin, ApiError } from "./api.js";
 import { field, form, show, toast, errorText } from "./dialog.js";
 import { h, fill, isTyping } from "./dom.js";
 import { count, plural, sentence } from "./format.js";
-import { overview } from "./overview.js";
+import { overview, quiet } from "./overview.js";
 import { topics } from "./topics.js";
 import { topic } from "./topic.js";
 import { groups, group } from "./groups.js";
@@ -268,11 +268,13 @@ async function health() {
     const cluster = await get("/cluster");
     const down = cluster.brokers.filter((broker) => broker.state === "fenced").length;
     const { offline, under_min_isr, under_replicated } = cluster.trouble ?? {};
+    const quorum = cluster.trouble === null || cluster.controller_id < 0 ? null : await get("/quorum").catch(quiet);
     const [kind, text, target] = offline?.count > 0 ? ["bad", `${plural(offline.count, "partition")} offline`, CONCERNED]
       : under_min_isr?.count > 0 ? ["bad", `${count(under_min_isr.count)} under min ISR`, CONCERNED]
       : cluster.controller_id < 0 ? ["bad", "no active controller"]
       : down > 0 ? ["warn", `${down} of ${plural(cluster.brokers.length, "broker")} down`, "#/brokers"]
       : under_replicated?.count > 0 ? ["warn", `${count(under_replicated.count)} under-replicated`, CONCERNED]
+      : quorum?.troubles.length > 0 ? ["warn", `${quorum.troubles.length} of ${plural(quorum.voters.length, "voter")} missing`, "#/"]
       // How partitions are takes a right: without it there is no saying that all is well.
       : cluster.trouble === null ? ["", `${plural(cluster.brokers.length, "broker")} up`]
       : ["good", "healthy"];

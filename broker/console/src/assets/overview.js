@@ -76,7 +76,7 @@ export function overview({ shell }) {
         ] : null,
         figure(cluster.controller_id < 0 ? "none" : `node ${cluster.controller_id}`, "controller", cluster.controller_id < 0 ? "bad" : ""),
         traffic === null ? null : figure(compact((traffic?.nodes ?? []).reduce((sum, node) => sum + (node.connections ?? 0), 0)), "connections"));
-      troubles(trouble, problems);
+      troubles(trouble, problems, quorum?.troubles ?? []);
       fill(map, racks(cluster, quorum, traffic));
       fill(quorumState, quorum ? [h("b", {}, `quorum of ${quorum.voters.length}`), ` · term ${count(quorum.leader_epoch)} · committed to ${count(quorum.high_watermark)}`] : "");
       await ranked;
@@ -114,12 +114,13 @@ function figure(value, label, kind) {
   return h("div", { class: `figure ${kind ?? ""}` }, h("b", {}, value), h("span", {}, label));
 }
 
-function troubles(element, trouble) {
+function troubles(element, trouble, ofQuorum) {
   const kinds = trouble ? [["Without a leader", trouble.offline, "bad"], ["Under min ISR", trouble.under_min_isr, "bad"], ["Under-replicated", trouble.under_replicated, "warn"]] : [];
   const shown = kinds.filter(([, found]) => found.count > 0);
-  element.hidden = shown.length === 0;
+  element.hidden = shown.length === 0 && ofQuorum.length === 0;
   fill(element, h("header", {}, h("h2", {}, "Needs attention"), h("a", { class: "end", href: "#/topics?filter=trouble" }, "All topics with problems")),
-    h("div", { class: "body" }, shown.map(([label, found, kind]) => h("p", {}, h("span", { class: `tag ${kind}` }, `${label} ${many(found.count)}`), " ",
+    h("div", { class: "body" }, ofQuorum.map((text) => h("p", {}, h("span", { class: "tag warn" }, "Quorum"), " ", text)),
+      shown.map(([label, found, kind]) => h("p", {}, h("span", { class: `tag ${kind}` }, `${label} ${many(found.count)}`), " ",
       found.first.slice(0, 12).map((one) => [h("a", { href: path("topics", one.topic) }, `${one.topic}-${one.partition}`), " "]), found.count > 12 ? "…" : ""))));
 }
 
@@ -140,7 +141,7 @@ function racks(cluster, quorum, traffic) {
   const alone = [...voters.values()].filter((voter) => !cluster.brokers.some((broker) => broker.id === voter.node_id));
   if (alone.length > 0) {
     racks.push(h("div", { class: "rack" }, h("h3", {}, "controllers only"), alone.map((voter) => h("div", { class: "node" },
-      h("div", { class: "title" }, h("span", { class: "dot good" }), h("span", { class: "grow" }, `node ${voter.node_id}`), voter.node_id === cluster.controller_id ? h("span", { class: "tag accent" }, "controller") : null),
+      h("div", { class: "title" }, h("span", { class: `dot ${voter.is_silent ? "bad" : "good"}` }), h("span", { class: "grow" }, `node ${voter.node_id}`), voter.node_id === cluster.controller_id ? h("span", { class: "tag accent" }, "controller") : null),
       h("div", { class: "soft" }, voter.endpoint)))));
   }
   return racks;
@@ -158,7 +159,7 @@ function node(broker, cluster, voter, traffic, scale) {
   const state = BROKER_STATES[broker.state];
   const listener = broker.listeners[0];
   const last = (values) => values?.[values.length - 1];
-  const role = broker.id === cluster.controller_id ? "controller" : voter ? (voter.lag > 0 ? `voter, ${count(voter.lag)} behind` : "voter") : null;
+  const role = broker.id === cluster.controller_id ? "controller" : voter?.is_silent ? "vote missing" : voter ? (voter.lag > 0 ? `voter, ${count(voter.lag)} behind` : "voter") : null;
   const disks = broker.disks;
   const used = disks?.total_bytes > 0 ? 1 - disks.free_bytes / disks.total_bytes : null;
   return h("a", { class: "node", href: path("brokers", String(broker.id)) },

@@ -46,7 +46,7 @@ pub(crate) struct Await {
     /// Number of brokers that must be running [default: all registered brokers, at least one]
     #[arg(long, value_name = "N")]
     brokers: Option<usize>,
-    /// Also wait until every partition has a working leader and all replicas are in sync
+    /// Also wait until every voter responds, every partition has a working leader and all replicas are in sync
     #[arg(long)]
     healthy: bool,
     /// Check only the node on this machine, through its HTTP port, as a container's health check does
@@ -144,6 +144,8 @@ fn problems(reply: &DescribeClusterReply) -> Vec<String> {
     let mut problems = Vec::new();
     if reply.controller_id < 0 {
         problems.push("the controller quorum has no leader".to_owned());
+    } else {
+        problems.extend_from_slice(&reply.quorum_troubles);
     }
     if reply.brokers.is_empty() {
         problems.push("no brokers are registered".to_owned());
@@ -353,12 +355,14 @@ impl Await {
         if serving < wanted {
             return Some(format!("{serving} of {wanted} brokers are running"));
         }
-        let partitions = reply.offline.len()
+        let troubles = reply.offline.len()
             + reply.under_min_isr.len()
             + reply.under_replicated.len()
             + reply.unserved.len()
-            + reply.silent_brokers.len();
-        (self.healthy && partitions > 0).then(|| problems(reply).join("; "))
+            + reply.silent_brokers.len()
+            + reply.quorum_troubles.len()
+            + usize::from(!reply.unreadable.is_empty());
+        (self.healthy && troubles > 0).then(|| problems(reply).join("; "))
     }
 }
 

@@ -116,6 +116,15 @@ spec:
             description: Nobody can change anything, no leaders are elected, and brokers stop accepting records when their leases end.
             runbook: docs/runbook.md#ottlanoactivecontroller
 
+        - alert: OttlaVoterMissing
+          expr: max by (job, namespace) (ottla_controller_quorum_silent_voters) > 0
+          for: 5m
+          labels: {severity: ticket}
+          annotations:
+            summary: "{{ $value }} voters do not respond to the active controller"
+            description: If the quorum loses its majority, the cluster stops accepting records. Do not restart another controller.
+            runbook: docs/runbook.md#ottlavotermissing
+
         - alert: OttlaMetadataUnreadable
           expr: max by (job, namespace, instance) ({__name__=~"ottla_metadata_unreadable|ottla_controller_metadata_unreadable"}) == 1
           labels: {severity: page}
