@@ -27,7 +27,7 @@ use crate::identity::{Identity, IdentityError};
 use crate::leader::{Decided, LeaderOptions, LeaderTask};
 use crate::leadership::{Leader, Leadership};
 use crate::network::{MESSAGE_BYTES_MAX, Network, refuses};
-use crate::quorum::{Keeper, Places, Pulse, QuorumChanges, Registrar, Succession, stand_aside};
+use crate::quorum::{Divergence, Keeper, Places, Pulse, QuorumChanges, Registrar, Succession, stand_aside};
 use crate::service::controller::ControllerService;
 use crate::service::raft::RaftService;
 use crate::snapshots::{SnapshotLimits, write_in_time};
@@ -192,6 +192,16 @@ fn open(directory: &Path, node_id: i32) -> Result<Opened, StartError> {
     let io_error = |error| StartError::Io(directory.display().to_string(), error);
     std::fs::create_dir_all(directory).map_err(io_error)?;
     let mut identity = Identity::open(directory, node_id)?;
+    if identity.has_diverged() {
+        tracing::warn!(
+            directory = %directory.display(),
+            "the other controllers have continued without some of this one's metadata: it moves its own aside, and rejoins as a new member"
+        );
+        // The identity goes last, so that the next start continues after a crash.
+        identity::set_aside(directory, &[LOG_DIRECTORY, snapshot_file::NAME, identity::NAME])
+            .map_err(io_error)?;
+        identity = Identity::open(directory, node_id)?;
+    }
     let store = SledStore::open(&directory.join(LOG_DIRECTORY))?;
     // The store's lock is the whole directory's.
     ottla_files::remove_leftovers(directory).map_err(|error| io_error(error.into()))?;
@@ -355,6 +365,7 @@ impl Controller {
             leadership: leadership.clone(),
             proposed_cluster_id: cluster_id.clone(),
             changes: changes.clone(),
+            divergence: Divergence::new(&identity, &store, &machine, &failed),
             heard: Arc::clone(&heard),
         };
         let registrar = Registrar {

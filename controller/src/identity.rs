@@ -70,6 +70,9 @@ struct Content {
     /// This disk has had a vote: without one now it was removed, and does not come back by itself.
     #[serde(default)]
     has_voted: bool,
+    /// The majority has continued without entries that this disk has applied (`quorum/divergence.rs`).
+    #[serde(default)]
+    has_diverged: bool,
 }
 
 /// The identity; the cluster id is written as soon as it is known.
@@ -84,6 +87,7 @@ pub(crate) struct Identity {
 struct State {
     cluster_id: String,
     has_voted: bool,
+    has_diverged: bool,
 }
 
 impl Identity {
@@ -95,8 +99,13 @@ impl Identity {
             Some(content) => content,
             None => {
                 let raft_id = RaftId { node_id, incarnation: rand::random() };
-                let content =
-                    Content { version: VERSION, raft_id, cluster_id: String::new(), has_voted: false };
+                let content = Content {
+                    version: VERSION,
+                    raft_id,
+                    cluster_id: String::new(),
+                    has_voted: false,
+                    has_diverged: false,
+                };
                 write(&path, &content).map_err(|error| IdentityError::Io(name.clone(), error))?;
                 content
             }
@@ -108,7 +117,11 @@ impl Identity {
         if content.raft_id.node_id != node_id {
             return Err(IdentityError::Owner { path: name, owner: content.raft_id.node_id, node_id });
         }
-        let state = State { cluster_id: content.cluster_id, has_voted: content.has_voted };
+        let state = State {
+            cluster_id: content.cluster_id,
+            has_voted: content.has_voted,
+            has_diverged: content.has_diverged,
+        };
         Ok(Self { path, raft_id: content.raft_id, state: Mutex::new(state) })
     }
 
@@ -129,6 +142,16 @@ impl Identity {
     /// This disk has a vote, durable on return. Blocks the first time.
     pub(crate) fn note_voter(&self) -> Result<(), IdentityError> {
         self.change(|state| !std::mem::replace(&mut state.has_voted, true))
+    }
+
+    /// Whether the metadata on this disk must not be used again.
+    pub(crate) fn has_diverged(&self) -> bool {
+        self.state.lock().has_diverged
+    }
+
+    /// See [`Self::has_diverged`]; durable on return. Blocks the first time.
+    pub(crate) fn note_divergence(&self) -> Result<(), IdentityError> {
+        self.change(|state| !std::mem::replace(&mut state.has_diverged, true))
     }
 
     /// Refuses another cluster than ours. Empty names agree with everything.
@@ -164,6 +187,7 @@ impl Identity {
             raft_id: self.raft_id,
             cluster_id: next.cluster_id.clone(),
             has_voted: next.has_voted,
+            has_diverged: next.has_diverged,
         };
         write(&self.path, &content)
             .map_err(|error| IdentityError::Io(self.path.display().to_string(), error))?;

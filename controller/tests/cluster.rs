@@ -116,6 +116,63 @@ async fn a_follower_that_was_away_gets_a_snapshot_and_a_wiped_disk_joins_as_a_ne
     .await;
 }
 
+fn copy_directory(from: &Path, to: &Path) {
+    assert!(std::process::Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
+}
+
+/// I12. Controllers 1 and 2 come back from older backups than 3, and continue before it starts.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_controller_with_entries_that_the_majority_has_lost_ends_and_joins_again() {
+    // The new leader's log ends before that of controller 3, or after it.
+    for later_brokers in [1, 30] {
+        let (mut cluster, backups) = (Cluster::started(3).await, tempfile::tempdir().unwrap());
+        let has = |id: i32| move |controller: &Controller| controller.image().broker(BrokerId(id)).is_some();
+        cluster.register(10).await;
+        cluster.all_have("the first broker", has(10)).await;
+        // One follower stops at a time, so that the term stays the same. A leader's disk is copied while nobody writes to it.
+        for id in [1, 2] {
+            let follows = cluster.leader().await != id;
+            if follows {
+                cluster.kill(id).await;
+            }
+            copy_directory(&cluster.path(id), &backups.path().join(id.to_string()));
+            if follows {
+                cluster.start(id).await;
+            }
+        }
+        for id in 20..30 {
+            cluster.register(id).await;
+        }
+        cluster.all_have("the brokers that will be lost", has(29)).await;
+        for id in [3, 1, 2] {
+            cluster.kill(id).await;
+        }
+        for id in [1, 2] {
+            std::fs::remove_dir_all(cluster.path(id)).unwrap();
+            copy_directory(&backups.path().join(id.to_string()), &cluster.path(id));
+            cluster.start(id).await;
+        }
+        // Elections may have happened after the backups. A term that is used twice cannot be noticed.
+        for _ in 0..3 {
+            let leader = cluster.leader().await;
+            cluster.kill(leader).await;
+            cluster.start(leader).await;
+            cluster.register(10).await;
+        }
+        for id in 100..100 + later_brokers {
+            cluster.register(id).await;
+        }
+        cluster.start(3).await;
+        let failed = tokio::time::timeout(Duration::from_secs(60), cluster.nodes[&3].controller.failed());
+        assert!(failed.await.unwrap().contains("Start this node again"));
+        cluster.kill(3).await;
+        cluster.start(3).await;
+        cluster.all_have("what the majority has", has(100)).await;
+        assert!(cluster.nodes.values().all(|node| !has(29)(&node.controller)));
+        assert!(cluster.path(3).join("raft-log.lost").exists());
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_of_the_metadata_sees_every_entry_once_and_in_order() {
     let cluster = Cluster::started(3).await;

@@ -7,6 +7,7 @@
 //! begun.
 
 mod aside;
+mod divergence;
 mod keeper;
 mod pulse;
 mod registrar;
@@ -14,6 +15,7 @@ mod succession;
 mod warden;
 
 pub(crate) use aside::stand_aside;
+pub(crate) use divergence::Divergence;
 pub(crate) use keeper::{Keeper, Places};
 pub(crate) use pulse::Pulse;
 pub(crate) use registrar::Registrar;

@@ -20,7 +20,7 @@ use crate::codec;
 use crate::identity::Identity;
 use crate::leadership::Leadership;
 use crate::network::{SNAPSHOT_BYTES_MAX, SnapshotHead};
-use crate::quorum::{QuorumChanges, Role};
+use crate::quorum::{Divergence, QuorumChanges, Role};
 use crate::state_machine::Raft;
 use crate::store::SledStore;
 use crate::types::{RaftId, Snapshot};
@@ -38,6 +38,7 @@ pub(crate) struct RaftService {
     pub(crate) leadership: Leadership,
     pub(crate) proposed_cluster_id: String,
     pub(crate) changes: QuorumChanges,
+    pub(crate) divergence: Divergence,
     /// When the leader was last heard of.
     pub(crate) heard: Arc<Mutex<Instant>>,
 }
@@ -97,6 +98,8 @@ impl proto::raft_server::Raft for RaftService {
         let payload = self.open(request.into_inner()).await?;
         let request =
             codec::decode_append(payload).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let named = request.prev_log_id.into_iter().chain(request.entries.iter().map(|entry| entry.log_id));
+        self.divergence.check(request.vote, named, request.leader_commit).await?;
         let response = self.raft.append_entries(request).await.map_err(stopped)?;
         // Who leads by an older vote is no leader any more.
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
@@ -129,6 +132,7 @@ impl proto::raft_server::Raft for RaftService {
         let payload =
             self.open(head.ok_or_else(|| Status::invalid_argument("the snapshot has no header"))?).await?;
         let head: SnapshotHead = parse(&payload)?;
+        self.divergence.check(head.vote, std::iter::empty(), head.meta.last_log_id).await?;
         let mut body = BytesMut::new();
         while let Some(part) = parts.message().await? {
             if body.len() + part.data.len() > SNAPSHOT_BYTES_MAX {

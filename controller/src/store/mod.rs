@@ -202,6 +202,11 @@ impl SledStore {
         Ok(Position { vote: self.get(VOTE)?, committed, purged: self.get(PURGED)? })
     }
 
+    /// `None`: the log does not have this entry, or no longer.
+    pub(crate) fn log_id_at(&self, index: u64) -> io::Result<Option<LogId>> {
+        Ok(self.read(index, index + 1)?.pop().map(|entry| entry.log_id))
+    }
+
     /// All entries.
     pub(crate) fn entries(&self) -> io::Result<Vec<Entry>> {
         self.read(0, u64::MAX)
@@ -279,10 +284,8 @@ impl SledStore {
     fn last_log_id(&self) -> io::Result<Option<LogId>> {
         let Some((key, _)) = self.log.last().map_err(other)? else { return Ok(None) };
         let index = key_index(&key)?;
-        let entry = self.read(index, index + 1)?.pop();
-        Ok(Some(
-            entry.ok_or_else(|| io::Error::other(format!("a chunk of entry {index} is missing")))?.log_id,
-        ))
+        let missing = || io::Error::other(format!("a chunk of entry {index} is missing"));
+        self.log_id_at(index)?.ok_or_else(missing).map(Some)
     }
 
     /// Deletes keys from one on, up to another (inclusive), in small batches.
