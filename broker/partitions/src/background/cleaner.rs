@@ -51,6 +51,8 @@ enum Lane {
 struct Progress {
     /// First offset of each log that no pass has seen.
     first_dirty: HashMap<PartitionId, Offset>,
+    /// The same from the checkpoint files, until the broker has the partition.
+    checkpointed: HashMap<PartitionId, Offset>,
     at_work: HashSet<PartitionId>,
     uncleanable: HashSet<PartitionId>,
     /// The logs of [`Lane::Slow`].
@@ -141,11 +143,9 @@ pub(crate) fn start(manager: &Arc<ReplicaManager>, tracker: &TaskTracker, stop: 
         return;
     }
     let cleaner = Arc::new(Cleaner::new(Arc::clone(manager), stop.clone()));
-    let checkpoints = read_checkpoints(manager);
-    let checkpoints = Arc::new(Mutex::new(checkpoints));
     for _ in 0..cleaner.options.threads {
-        tracker.spawn(run(Arc::clone(&cleaner), Lane::Ordinary, Arc::clone(&checkpoints)));
-        tracker.spawn(run(Arc::clone(&cleaner), Lane::Slow, Arc::clone(&checkpoints)));
+        tracker.spawn(run(Arc::clone(&cleaner), Lane::Ordinary));
+        tracker.spawn(run(Arc::clone(&cleaner), Lane::Slow));
     }
 }
 
@@ -153,14 +153,19 @@ pub(crate) fn start(manager: &Arc<ReplicaManager>, tracker: &TaskTracker, stop: 
 const STUCK: &str =
     "a batch has a record with too many headers, or would grow too much without its replaced records";
 
-/// Entries of the checkpoint files, by name: a partition is known by name until it is first looked at.
-type ByName = HashMap<(String, i32), Offset>;
-
-fn read_checkpoints(manager: &ReplicaManager) -> ByName {
-    let mut entries = ByName::new();
+/// The files have names. A later topic of the same name must not inherit an offset: compaction would remove its tombstones before that
+/// offset, and keep the values that they delete.
+fn read_checkpoints(manager: &ReplicaManager) -> HashMap<PartitionId, Offset> {
+    let mut entries = HashMap::new();
     for log_dir in manager.directories().all() {
         match directory::read_checkpoint(&log_dir.path().join(directory::CLEANER_OFFSETS)) {
-            Ok(read) => entries.extend(read),
+            Ok(read) => entries.extend(read.into_iter().filter_map(|((topic, index), offset)| {
+                let topic_id = directory::read_topic_id(
+                    &log_dir.path().join(directory::partition_directory_name(&topic, index)),
+                )
+                .ok()??;
+                Some((PartitionId { topic_id, index }, offset))
+            })),
             // A cache: without it everything is looked at again.
             Err(error) => {
                 tracing::warn!(directory = %log_dir.path().display(), %error, "cannot use the compaction checkpoint; starting compaction from the beginning");
@@ -170,7 +175,7 @@ fn read_checkpoints(manager: &ReplicaManager) -> ByName {
     entries
 }
 
-async fn run(cleaner: Arc<Cleaner>, lane: Lane, names: Arc<Mutex<ByName>>) {
+async fn run(cleaner: Arc<Cleaner>, lane: Lane) {
     let share = cleaner.options.dedupe_buffer_bytes / cleaner.options.threads.max(1);
     let mut map = OffsetMap::with_budget(share);
     // Most brokers never have a slow log, and then do not look for one.
@@ -179,9 +184,9 @@ async fn run(cleaner: Arc<Cleaner>, lane: Lane, names: Arc<Mutex<ByName>>) {
         return;
     }
     loop {
-        let (working, known) = (Arc::clone(&cleaner), Arc::clone(&names));
+        let working = Arc::clone(&cleaner);
         let pass = on_disk(move || {
-            let has_worked = working.pass(lane, &mut map, &known);
+            let has_worked = working.pass(lane, &mut map);
             (map, has_worked)
         });
         let has_worked;
@@ -207,8 +212,11 @@ impl Cleaner {
     fn new(manager: Arc<ReplicaManager>, stop: CancellationToken) -> Self {
         Self {
             options: manager.shared().options.cleaner.clone(),
+            progress: Mutex::new(Progress {
+                checkpointed: read_checkpoints(&manager),
+                ..Progress::default()
+            }),
             manager,
-            progress: Mutex::default(),
             pass_ms_free: PASS_MS_FREE,
             running_passes: AtomicUsize::new(0),
             new_slow_log: Notify::new(),
@@ -221,8 +229,8 @@ impl Cleaner {
     }
 
     /// Compacts the next log; false if a pause is to follow.
-    fn pass(&self, lane: Lane, map: &mut OffsetMap, names: &Mutex<ByName>) -> bool {
-        let Some((partition, first_dirty)) = self.choose(lane, names) else { return false };
+    fn pass(&self, lane: Lane, map: &mut OffsetMap) -> bool {
+        let Some((partition, first_dirty)) = self.choose(lane) else { return false };
         let id = partition.id();
         let log_dir = partition.log_dir();
         let began_ms = self.now_ms();
@@ -290,7 +298,7 @@ impl Cleaner {
         progress.uncleanable.insert(partition.id());
     }
 
-    fn choose(&self, lane: Lane, names: &Mutex<ByName>) -> Option<(Arc<Partition>, Option<Offset>)> {
+    fn choose(&self, lane: Lane) -> Option<(Arc<Partition>, Option<Offset>)> {
         if !self.manager.cleans_up() {
             return None;
         }
@@ -300,6 +308,13 @@ impl Cleaner {
         progress.forget_removed(&self.manager);
         for partition in self.manager.compacted_partitions() {
             let id = partition.id();
+            if let Some(offset) = progress.checkpointed.remove(&id) {
+                progress.first_dirty.insert(id, offset);
+                if partition.lock().log.as_ref().is_some_and(|log| log.first_dirty(offset) < offset) {
+                    // It was cut when it was opened. The next start must not believe the file either.
+                    self.manager.shared().log_was_cut.notify_one();
+                }
+            }
             if !partition.rules().compacts()
                 || progress.lane_of(id) != lane
                 || progress.at_work.contains(&id)
@@ -307,11 +322,7 @@ impl Cleaner {
             {
                 continue;
             }
-            let first_dirty = progress
-                .first_dirty
-                .get(&id)
-                .copied()
-                .or_else(|| names.lock().get(&(partition.topic().to_string(), id.index)).copied());
+            let first_dirty = progress.first_dirty.get(&id).copied();
             let cleanable = match partition.lock().log.as_ref().map(|log| log.cleanable(first_dirty, now_ms))
             {
                 Some(Ok(cleanable)) if cleanable.is_due => cleanable,
@@ -351,7 +362,7 @@ impl Cleaner {
         };
         let mut pace = Pace::new(rate(), Duration::ZERO);
         let mut give_way = GiveWay::default();
-        // A sync that stalls once does not make the log a slow one.
+        // A swap that waits for the disk does not make the log a slow one.
         let swaps_ms = Cell::new(0);
         let mut throttle = |bytes: u64| {
             let step_back = || {
@@ -360,7 +371,7 @@ impl Cleaner {
                 time.leave_out(self.now_ms().saturating_sub(paused_at_ms));
             };
             give_way.if_due(|| began.elapsed(), step_back);
-            let passes = self.running_passes.load(Ordering::Relaxed).max(self.options.threads);
+            let passes = self.running_passes.load(Ordering::Relaxed).max(1);
             // The bytes of all passes that share the rate with this one, if they are as fast.
             if let Some(pause) = pace.pause_after(bytes.saturating_mul(passes as u64), began.elapsed(), rate)
             {
@@ -518,7 +529,7 @@ mod tests {
             }
         };
         let pass = |cleaner: &Cleaner, lane| {
-            let has_worked = cleaner.pass(lane, &mut OffsetMap::with_budget(1_000), &Mutex::default());
+            let has_worked = cleaner.pass(lane, &mut OffsetMap::with_budget(1_000));
             (has_worked, manager.shared().counters.compactions.get())
         };
         let mut cleaner = Cleaner::new(Arc::clone(&manager), CancellationToken::new());
@@ -544,6 +555,24 @@ mod tests {
     }
 
     #[test]
+    fn a_checkpoint_stays_with_its_log_and_is_not_inherited_by_name() {
+        let directory = tempfile::tempdir().unwrap();
+        let options = crate::ReplicaOptions::new(ottla_ids::BrokerId(1), vec![directory.path().to_owned()]);
+        let properties = Arc::new([("log.cleanup.policy".to_owned(), "compact".to_owned())].into());
+        let manager = ReplicaManager::open(options, properties, Arc::new(ottla_link::Grant::new())).unwrap();
+        manager.apply_image(&ottla_test_images::image(1, 1, 1, (5, 0), &[1]), None);
+        let path = directory.path().join(directory::CLEANER_OFFSETS);
+        let entries = [0, 1].map(|index| (ottla_test_images::TOPIC.to_owned(), index, Offset(0)));
+        directory::write_checkpoint(&path, &entries).unwrap();
+        let cleaner = Cleaner::new(Arc::clone(&manager), CancellationToken::new());
+        // Partition 1 is a new log with a name that is in the file.
+        manager.apply_image(&ottla_test_images::image(2, 2, 1, (5, 0), &[1]), None);
+        assert!(cleaner.choose(Lane::Ordinary).is_none());
+        let known: Vec<i32> = cleaner.progress.lock().first_dirty.keys().map(|id| id.index).collect();
+        assert_eq!(known, [0]);
+    }
+
+    #[test]
     fn the_logs_of_a_deleted_topic_are_forgotten() {
         let directory = tempfile::tempdir().unwrap();
         let options = crate::ReplicaOptions::new(ottla_ids::BrokerId(1), vec![directory.path().to_owned()]);
@@ -554,6 +583,7 @@ mod tests {
         let id = cleaner.manager.partitions()[0].id();
         *cleaner.progress.lock() = Progress {
             first_dirty: HashMap::from([(id, Offset(1))]),
+            checkpointed: HashMap::new(),
             uncleanable: HashSet::from([id]),
             slow: HashSet::from([id]),
             queue: Queue {
@@ -565,7 +595,7 @@ mod tests {
             ..Progress::default()
         };
         let remembered = || {
-            cleaner.choose(Lane::Ordinary, &Mutex::default());
+            cleaner.choose(Lane::Ordinary);
             let Progress { first_dirty, uncleanable, slow, queue, .. } = &*cleaner.progress.lock();
             [first_dirty.len(), uncleanable.len(), slow.len(), queue.waiting.len(), queue.interrupted.len()]
         };

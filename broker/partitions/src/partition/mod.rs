@@ -48,6 +48,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use arc_swap::ArcSwap;
 use ottla_ids::{BrokerId, LeaderEpoch, Offset};
+use ottla_link::log_limit::LogLimit;
 use ottla_link::simulation::{Rule, is_off};
 use ottla_log::{Log, LogError};
 use ottla_metadata::config::SchemaValidation;
@@ -497,8 +498,11 @@ impl Partition {
             if state.log_dir.first_without_space() {
                 tracing::error!(%directory, "the disk is full; refusing writes until there is space");
             }
-        } else if state.log_dir.first_without_space() {
-            tracing::error!(%directory, %error, "cannot read or write a log; trying again");
+        } else {
+            static FAILED: LogLimit = LogLimit::of_troubles();
+            if let Some(left_out) = FAILED.line(&state.log_dir.path()) {
+                tracing::error!(%directory, %error, left_out, "cannot read or write a log; trying again");
+            }
         }
     }
 
@@ -582,6 +586,8 @@ impl Partition {
         state.log = Some(log);
         state.unusable = None;
         self.set_log_dir(&mut state, log_dir);
+        // It may be shorter than the one that the checkpoints know.
+        self.shared.log_was_cut.notify_one();
         true
     }
 
