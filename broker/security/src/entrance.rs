@@ -6,7 +6,7 @@
 //! | is new: it has not been let in yet | if its address has more than its share of new ones, if there are too many, or if there is no room |
 //! | was let in and has sent a request | only if there is no room at all, and only from the address that has the most connections, for one that has few |
 //!
-//! New connections wait in four [`Queue`]s, and the longest gives way first. So a flood only pushes out connections of its own kind. If one
+//! New connections wait in four queues, and the longest gives way first. So a flood only pushes out connections of its own kind. If one
 //! address has most connections, it gives way before the few new connections of the others do.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -71,8 +71,9 @@ type Place = (Queue, u64);
 type Closing = Arc<OwnedSemaphorePermit>;
 
 #[derive(Debug)]
-struct New {
+struct Connection {
     address: IpAddr,
+    port: Port,
     leave: CancellationToken,
 }
 
@@ -80,14 +81,16 @@ struct New {
 struct State {
     /// Without those that were sent away.
     open: usize,
+    /// Of these, the ones on ports for clients.
+    clients: usize,
     /// Those that were sent away and still have their files, by when they came.
     closing: HashMap<u64, Closing>,
     came: u64,
-    new: BTreeMap<Place, New>,
+    new: BTreeMap<Place, Connection>,
     lengths: BTreeMap<Queue, usize>,
     new_of: HashMap<IpAddr, BTreeSet<Place>>,
     /// Connections that have asked something, by address, the oldest first.
-    settled: HashMap<IpAddr, BTreeMap<u64, CancellationToken>>,
+    settled: HashMap<IpAddr, BTreeMap<u64, Connection>>,
 }
 
 /// See the module.
@@ -183,7 +186,6 @@ impl Entrance {
         let address = network(address);
         let max = self.max.load(Ordering::Relaxed);
         let new_max = NEW_MAX.min(max / 2).max(1);
-        let room = if port == Port::Nodes { max } else { max - max / NODES_SHARE };
         let mut state = self.state.lock();
         let own_first = state.new_of.get(&address).filter(|own| own.len() >= (new_max / SHARE).max(1));
         let one_too_many = match own_first {
@@ -193,14 +195,20 @@ impl Entrance {
         if let Some(place) = one_too_many {
             self.send_new_away(&mut state, place, closing);
         }
-        if state.open >= room && !self.make_room(&mut state, address, new_max, closing) {
+        // Otherwise clients could take the places that are kept for nodes, one by one.
+        let only_clients = port == Port::Clients && state.clients >= max - max / NODES_SHARE;
+        let may_go = |connection: &Connection| !only_clients || connection.port == Port::Clients;
+        if (only_clients || state.open >= max)
+            && !self.make_room(&mut state, address, new_max, may_go, closing)
+        {
             drop(state);
             return self.refuse(address, max);
         }
         state.open += 1;
+        state.clients += usize::from(port == Port::Clients);
         state.came += 1;
         let (queue, number) = (Queue { is_regular, stage: Stage::Silent }, state.came);
-        state.insert_new((queue, number), New { address, leave: leave.clone() });
+        state.insert_new((queue, number), Connection { address, port, leave: leave.clone() });
         Some(Guest { entrance: Arc::clone(self), address, asker, number, queue: Some(queue), leave })
     }
 
@@ -214,7 +222,14 @@ impl Entrance {
     }
 
     /// Sends somebody away for another; `false`: nobody has to go.
-    fn make_room(&self, state: &mut State, address: IpAddr, new_max: usize, closing: &Closing) -> bool {
+    fn make_room(
+        &self,
+        state: &mut State,
+        address: IpAddr,
+        new_max: usize,
+        may_go: impl Fn(&Connection) -> bool,
+        closing: &Closing,
+    ) -> bool {
         let heaviest =
             state.settled.iter().max_by_key(|(_, of)| of.len()).map(|(address, of)| (*address, of.len()));
         let has_few = |address: &IpAddr| {
@@ -225,30 +240,36 @@ impl Entrance {
         // break every login of the others by trying to connect once more.
         let busiest = state.new_of.values().max_by_key(|own| own.len()).filter(|own| own.len() > MANY);
         let are_few = state.new.len() * MANY < new_max;
-        let unprotected = || state.new.iter().find(|(_, new)| !(are_few && has_few(&new.address)));
-        let new = busiest.and_then(BTreeSet::first).or_else(|| unprotected().map(|(place, _)| place));
+        let unprotected =
+            || state.new.iter().find(|(_, new)| may_go(new) && !(are_few && has_few(&new.address)));
+        let of_busiest =
+            busiest.and_then(|own| own.iter().find(|place| state.new.get(place).is_some_and(&may_go)));
+        let new = of_busiest.or_else(|| unprotected().map(|(place, _)| place));
         if let Some(place) = new.copied() {
             self.send_new_away(state, place, closing);
             return true;
         }
         // Who has many connections gives way to those who have few, and to nobody else.
         let Some((heaviest, _)) = heaviest.filter(|_| has_few(&address)) else { return false };
-        let oldest = state.settled.get_mut(&heaviest).and_then(BTreeMap::pop_first);
-        if let Some((number, leave)) = &oldest {
-            self.send_away(state, *number, leave, closing);
+        let oldest = state.settled.get_mut(&heaviest).and_then(|own| {
+            let (&number, _) = own.iter().find(|(_, connection)| may_go(connection))?;
+            own.remove_entry(&number)
+        });
+        if let Some((number, connection)) = &oldest {
+            self.send_away(state, *number, connection, closing);
         }
         oldest.is_some()
     }
 
     fn send_new_away(&self, state: &mut State, place: Place, closing: &Closing) {
         if let Some(new) = state.remove_new(place) {
-            self.send_away(state, place.1, &new.leave, closing);
+            self.send_away(state, place.1, &new, closing);
         }
     }
 
-    fn send_away(&self, state: &mut State, number: u64, leave: &CancellationToken, closing: &Closing) {
-        leave.cancel();
-        state.open -= 1;
+    fn send_away(&self, state: &mut State, number: u64, connection: &Connection, closing: &Closing) {
+        connection.leave.cancel();
+        state.count_out(connection);
         state.closing.insert(number, Arc::clone(closing));
         self.sent_away.add(1);
     }
@@ -265,18 +286,23 @@ impl Entrance {
 }
 
 impl State {
+    fn count_out(&mut self, connection: &Connection) {
+        self.open -= 1;
+        self.clients -= usize::from(connection.port == Port::Clients);
+    }
+
     fn first_of_longest_queue(&self) -> Option<Place> {
         let (longest, _) = self.lengths.iter().rev().max_by_key(|(_, length)| **length)?;
         self.new.range((*longest, 0)..).next().map(|(place, _)| *place)
     }
 
-    fn insert_new(&mut self, place: Place, new: New) {
+    fn insert_new(&mut self, place: Place, new: Connection) {
         *self.lengths.entry(place.0).or_default() += 1;
         self.new_of.entry(new.address).or_default().insert(place);
         self.new.insert(place, new);
     }
 
-    fn remove_new(&mut self, place: Place) -> Option<New> {
+    fn remove_new(&mut self, place: Place) -> Option<Connection> {
         let new = self.new.remove(&place)?;
         self.lengths.entry(place.0).and_modify(|length| *length -= 1);
         if let Some(own) = self.new_of.get_mut(&new.address) {
@@ -329,7 +355,7 @@ impl Guest {
         let Some(queue) = self.queue else { return };
         let mut state = self.entrance.state.lock();
         if let Some(new) = state.remove_new((queue, self.number)) {
-            state.settled.entry(self.address).or_default().insert(self.number, new.leave);
+            state.settled.entry(self.address).or_default().insert(self.number, new);
             self.queue = None;
         }
     }
@@ -338,22 +364,17 @@ impl Guest {
 impl Drop for Guest {
     fn drop(&mut self) {
         let mut state = self.entrance.state.lock();
-        let was_there = match self.queue {
-            Some(queue) => state.remove_new((queue, self.number)).is_some(),
-            None => {
-                let own = state.settled.get_mut(&self.address);
-                let (was_there, is_last) =
-                    own.map_or((false, false), |own| (own.remove(&self.number).is_some(), own.is_empty()));
-                if is_last {
-                    state.settled.remove(&self.address);
-                }
-                was_there
-            }
+        let connection = match self.queue {
+            Some(queue) => state.remove_new((queue, self.number)),
+            None => state.settled.get_mut(&self.address).and_then(|own| own.remove(&self.number)),
         };
+        if state.settled.get(&self.address).is_some_and(BTreeMap::is_empty) {
+            state.settled.remove(&self.address);
+        }
         state.closing.remove(&self.number);
         // Who was sent away made room then.
-        if was_there {
-            state.open -= 1;
+        if let Some(connection) = connection {
+            state.count_out(&connection);
         }
     }
 }
@@ -493,6 +514,14 @@ mod tests {
         let entrance = Entrance::new(100);
         let _held: Vec<Guest> = (0..90).map(|number| settled(&entrance, number)).collect();
         assert!(enter(&entrance, address(200), Port::Clients).is_none());
+    }
+
+    #[test]
+    fn clients_cannot_take_the_places_of_nodes_that_are_signing_in() {
+        let entrance = Entrance::new(100);
+        let _held: Vec<Guest> = (0..90).map(|number| settled(&entrance, number)).collect();
+        let node = enter(&entrance, address(100), Port::Nodes).unwrap();
+        assert!(enter(&entrance, address(101), Port::Clients).is_none() && !node.leave().is_cancelled());
     }
 
     #[test]
