@@ -185,6 +185,8 @@ struct Opened {
     identity: Arc<Identity>,
     store: SledStore,
     machine: StateMachine,
+    /// The cluster whose metadata was just set aside. This node must not form another.
+    former_cluster: Option<String>,
 }
 
 /// Opens everything on disk. Blocks.
@@ -192,6 +194,7 @@ fn open(directory: &Path, node_id: i32) -> Result<Opened, StartError> {
     let io_error = |error| StartError::Io(directory.display().to_string(), error);
     std::fs::create_dir_all(directory).map_err(io_error)?;
     let mut identity = Identity::open(directory, node_id)?;
+    let (cluster_id, raft_id) = (identity.cluster_id(), identity.raft_id());
     if identity.has_diverged() {
         tracing::warn!(
             directory = %directory.display(),
@@ -215,11 +218,12 @@ fn open(directory: &Path, node_id: i32) -> Result<Opened, StartError> {
         identity::set_aside(directory, &[snapshot_file::NAME, identity::NAME]).map_err(io_error)?;
         identity = Identity::open(directory, node_id)?;
     }
+    let former_cluster = (identity.raft_id() != raft_id && !cluster_id.is_empty()).then_some(cluster_id);
     let identity = Arc::new(identity);
     store.give_up_leadership(identity.raft_id()).map_err(io_error)?;
     let machine =
         StateMachine::open(directory.to_path_buf(), Some(Arc::clone(&identity))).map_err(io_error)?;
-    Ok(Opened { identity, store, machine })
+    Ok(Opened { identity, store, machine, former_cluster })
 }
 
 fn raft_config(options: &ControllerOptions) -> Result<Arc<openraft::Config>, StartError> {
@@ -309,7 +313,7 @@ impl Controller {
         Box::pin(Self::open_and_start(options))
     }
 
-    async fn open_and_start(options: ControllerOptions) -> Result<Self, StartError> {
+    async fn open_and_start(mut options: ControllerOptions) -> Result<Self, StartError> {
         let config = raft_config(&options)?;
         let places = places(&options);
         let voters = Arc::clone(&places.voters);
@@ -317,7 +321,8 @@ impl Controller {
         let opened = tokio::task::spawn_blocking(move || open(&directory, node_id))
             .await
             .map_err(|error| StartError::Raft(error.to_string()))??;
-        let Opened { identity, store, machine } = opened;
+        let Opened { identity, store, machine, former_cluster } = opened;
+        options.disks_of = options.disks_of.or(former_cluster);
         if let Some(cluster_id) = &options.cluster_id {
             identity.check_cluster(cluster_id, "the configuration")?;
         }

@@ -90,7 +90,10 @@ impl Divergence {
             }
         }
         if let Some(theirs) = older.filter(|_| !differs) {
-            differs = self.store.log_id_at(theirs.index)?.is_some_and(|ours| ours != theirs);
+            // Just after a snapshot has arrived, the log can still have older entries that were never committed. It ends before the snapshot.
+            let is_applied_from_log = self.store.log_id_at(applied.index)? == Some(applied);
+            differs =
+                is_applied_from_log && self.store.log_id_at(theirs.index)?.is_some_and(|ours| ours != theirs);
         }
         // A deposed leader may have entries that were never committed. Raft tells it that it is deposed.
         Ok(differs
