@@ -289,7 +289,7 @@ fn update(partitions: &mut Vec<Partition>, fetch: SessionFetch<'_>) -> Result<()
     let new = fetch.partitions.iter().filter(|partition| known.insert(**partition));
     let new: Vec<Partition> = new.copied().collect();
     let forgotten: std::collections::BTreeSet<Partition> = fetch.forgotten.iter().copied().collect();
-    if known.len() > SESSION_PARTITIONS_MAX {
+    if known.difference(&forgotten).count() > SESSION_PARTITIONS_MAX {
         return Err(ErrorCode::InvalidRequest);
     }
     partitions.extend(new);

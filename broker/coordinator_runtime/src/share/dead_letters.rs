@@ -111,24 +111,26 @@ impl DeadLetterWriter {
 
     /// Writes letters until none waits, after [`begin`]. Calls `save` each time that it has archived records.
     pub(super) async fn write_all(&self, live: &LivePartition, save: impl Fn()) {
-        let mut tries = Tries::default();
-        while let Some(letters) = next(live) {
+        let (mut tries, mut failed) = (Tries::default(), None);
+        while let Some(waiting) = next(live) {
+            // Letters that have arrived since the first failure get their own attempts.
+            let letters = failed.take().unwrap_or(waiting);
             let done = match self.try_to_write(live, &letters).await {
                 Ok(written) => {
-                    tries = Tries::default();
                     self.counters.dead_letters.add(count(&written));
                     written
                 }
                 Err(Failure::Passes(reason)) => {
                     if let Some(pause_ms) = tries.failed() {
                         tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+                        failed = Some(letters);
                         continue;
                     }
-                    tries = Tries::default();
                     self.give_up_letters(live, &reason, letters)
                 }
                 Err(Failure::Stays(reason, letters)) => self.give_up_letters(live, &reason, letters),
             };
+            tries = Tries::default();
             if let Some(machine) = &mut live.lock().machine {
                 machine.archive(&done);
             }
@@ -182,6 +184,10 @@ impl DeadLetterWriter {
         let caller = live.lock().caller.clone();
         caller.wait().await;
         let asker = caller.owner().cloned().unwrap_or_default();
+        if copies_records(&self.replicas.image(), group_id) {
+            // Without a turn to write: a store that hangs must not hold up the letters of other partitions.
+            when_readable(|| self.turns.contents(&asker, &live.replica, letters, 0)).await;
+        }
         // Nobody closes the semaphores, so this does not fail.
         let turn = self.turns.writes.take(&asker).await;
         Box::pin(self.write_in_turn(live, letters, target, (&caller, &asker), turn)).await
@@ -198,7 +204,7 @@ impl DeadLetterWriter {
         let group_id = &live.key.group_id;
         let copies = copies_records(&self.replicas.image(), group_id);
         let contents = if copies {
-            when_downloaded(|| self.turns.contents(asker, &live.replica, letters, target.bytes_max)).await
+            self.turns.contents(asker, &live.replica, letters, target.bytes_max).await.unwrap_or_default()
         } else {
             Contents::default()
         };
@@ -322,8 +328,8 @@ fn is_true(text: &str) -> bool {
     text.trim().eq_ignore_ascii_case("true")
 }
 
-/// Reads again while the records are on their way from tiered storage.
-async fn when_downloaded<T: Default, F: Future<Output = Option<T>>>(mut look: impl FnMut() -> F) -> T {
+/// Reads again while the records are on their way from tiered storage, or the disk fails.
+async fn when_readable<T: Default, F: Future<Output = Option<T>>>(mut look: impl FnMut() -> F) -> T {
     for _ in 0..DOWNLOAD_LOOKS_MAX {
         if let Some(found) = look().await {
             return found;
@@ -352,7 +358,7 @@ impl Default for LetterTurns {
 
 impl LetterTurns {
     /// Reads what the letters copy. What cannot be read is left out: the letter says where it is. `None`: the records are
-    /// being downloaded.
+    /// being downloaded, or a later read may work.
     async fn contents(
         &self,
         asker: &Asker,
@@ -366,10 +372,11 @@ impl LetterTurns {
         let reading = tokio::task::spawn_blocking(move || {
             let _turn = turn;
             let result = read(&replica, from, Isolation::ReadUncommitted, READ_BYTES_MAX);
-            if result.has_records && result.slice.is_none() {
+            if result.slice.is_none() && (result.has_records || result.error == ErrorCode::KafkaStorageError)
+            {
                 return None;
             }
-            let bytes = result.slice.and_then(|slice| slice.to_bytes().ok()).unwrap_or_default();
+            let bytes = result.slice.map(|slice| slice.to_bytes()).transpose().ok()?.unwrap_or_default();
             Some(Contents::of(&letters, Batches::new(bytes).map_while(Result::ok), bytes_max))
         });
         reading.await.unwrap_or_else(|_| Some(Contents::default()))
@@ -386,7 +393,7 @@ mod tests {
     #[tokio::test]
     async fn a_copy_waits_for_its_download() {
         let mut looks = [None, None, Some("value")].into_iter();
-        assert_eq!(when_downloaded(|| std::future::ready(looks.next().unwrap())).await, "value");
+        assert_eq!(when_readable(|| std::future::ready(looks.next().unwrap())).await, "value");
     }
 
     #[tokio::test]
