@@ -192,6 +192,14 @@ impl Instance {
         let _ = timeout(ERRAND_MAX, retry(|| self.locate(client))).await;
     }
 
+    /// The offsets only count for the topics that have these names now.
+    pub(crate) fn seek(&self, client: &Client, offsets: &Offsets) -> Result<()> {
+        let (mut state, image) = (self.state.lock(), client.image());
+        state.seek(offsets)?;
+        state.note_topics(|name| image.topic_by_name(name).map(|topic| topic.id));
+        Ok(())
+    }
+
     /// Finds the offsets of partitions that have none yet.
     async fn locate(&self, client: &Client) -> Result<()> {
         let (new, revision) = {

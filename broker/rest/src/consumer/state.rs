@@ -127,7 +127,7 @@ impl State {
         }
     }
 
-    pub(crate) fn seek(&mut self, offsets: &Offsets) -> Result<()> {
+    pub(super) fn seek(&mut self, offsets: &Offsets) -> Result<()> {
         if let Some((topic, index)) =
             offsets.keys().find(|partition| !self.positions.contains_key(*partition))
         {

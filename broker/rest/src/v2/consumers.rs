@@ -278,7 +278,7 @@ async fn seek(call: &Call, instance: &Instance) -> Result<()> {
         offsets.insert(partition, entry.offset.filter(|offset| *offset >= 0).ok_or_else(invalid_offset)?);
     }
     instance.settled().await?;
-    instance.state.lock().seek(&offsets)
+    instance.seek(&call.client, &offsets)
 }
 
 async fn seek_edge(call: &Call, instance: &Instance, edge: Edge) -> Result<()> {
@@ -288,7 +288,7 @@ async fn seek_edge(call: &Call, instance: &Instance, edge: Edge) -> Result<()> {
         partitions = instance.state.lock().partitions();
     }
     let offsets = edges_of(&call.client, &partitions, edge, instance.settings.read.isolation).await?;
-    instance.state.lock().seek(&offsets)
+    instance.seek(&call.client, &offsets)
 }
 
 async fn commit(call: &Call, instance: &Instance) -> Result<Response> {
