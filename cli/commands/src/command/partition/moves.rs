@@ -124,7 +124,8 @@ impl Move {
             .iter()
             .filter(|topic| is_throttled(topic))
             .partition(|topic| topic.name == self.target.topic);
-        if self.cancel && own.into_iter().all(is_moving) {
+        // Another move of this topic still needs the throttle, or there is none to remove.
+        if own.iter().any(|topic| is_moving(topic)) || (self.cancel && own.is_empty()) {
             return Ok(());
         }
         // All topics share the brokers' rates.
