@@ -18,8 +18,7 @@ pub struct RequestHeader {
 }
 
 impl RequestHeader {
-    /// Reads a header. Of an API or version that is not known it is the plain one (version 1), but for ApiVersions,
-    /// whose unknown versions are taken as flexible.
+    /// Reads a header. An unknown API has header version 1. Any version from an API's first flexible one on has version 2.
     pub fn decode(decoder: &mut Decoder) -> Decoded<Self> {
         let api_key = decoder.i16()?;
         let api_version = decoder.i16()?;

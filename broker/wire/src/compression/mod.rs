@@ -7,7 +7,7 @@
 //! A stream can also take long without giving any output. The reader counts that work too, and limits it (`setup.rs`).
 //!
 //! The reader accepts a few streams that Java's libraries cannot read, because a log may already have them. Producers must not add
-//! more ([`Reader::check_java_can_read`]).
+//! more (`Reader::check_java_can_read`).
 
 mod gzip;
 #[cfg(test)]
@@ -68,7 +68,7 @@ pub enum CompressionError {
     /// Bytes that the codec cannot read.
     #[error("the compressed data is damaged: {0}")]
     Damaged(String),
-    /// See [`Reader::check_java_can_read`].
+    /// See `Reader::check_java_can_read`.
     #[error("Java clients cannot read the compressed data: {0}")]
     UnreadableInJava(&'static str),
     /// More output than the caller allows.
