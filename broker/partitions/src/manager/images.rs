@@ -93,6 +93,11 @@ impl ImageApplier<'_> {
         }
         if is_first {
             self.manager.resume_moves();
+            // If this image is late, a broker with one directory has already found that it has nothing to report.
+            let own = self.manager.shared.options.broker_id;
+            if new.partitions_of(own).any(|(_, _, partition)| !new.is_replica_online(partition, own)) {
+                self.manager.shared.placement_changed.notify_one();
+            }
         }
         changes.brokers_changed
     }
@@ -374,7 +379,7 @@ impl ImageApplier<'_> {
             if fate == Fate::Remove {
                 let Loaded { topic, log, log_dir, .. } = loaded;
                 tracing::warn!(topic, partition = id.index, directory = %log_dir.path().display(),
-                    "the replica is in two directories because a move was interrupted; removing the redundant copy");
+                    "the replica is in two log directories; removing this copy, because the other one has all its records");
                 Directories::delete(&topic, id, log.map(|log| *log), &log_dir, renamed);
             } else if !is_off(Rule::SetStraysAside) {
                 Directories::set_aside(id, &loaded, renamed);

@@ -15,7 +15,6 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::manager::ReplicaManager;
-use crate::partition::Absence;
 
 /// How often directories are looked at.
 const CHECK_PAUSE: Duration = Duration::from_millis(500);
@@ -67,7 +66,7 @@ pub async fn run(
             is_new
         });
         let index = manager.image().index();
-        // Where there is one directory, the controller knows where everything lies, unless a replica is lost, or is back.
+        // With one directory, there is only something to tell after the start, and when a replica is lost or is back.
         if settled_index.is_none() || directories.all().len() > 1 && settled_index != Some(index) {
             let is_settled = tokio::select! {
                 () = stop.cancelled() => return,
@@ -111,7 +110,10 @@ fn misplaced(manager: &ReplicaManager) -> Vec<proto::DirectoryAssignment> {
         };
         let known = image.partition(partition.topic_id().into(), partition.index());
         let known = known.filter(|known| known.replicas.contains(&own)).map(|known| known.directory(own));
-        if known.is_some_and(|known| known != actual && (!has_one || Absence::of(known) != absence)) {
+        // The only directory needs no name. But the image may still name one that was removed from `log.dirs` or replaced, and the
+        // controller takes a replica in it for offline.
+        let needs_no_name = has_one && absence.is_none() && known.is_some_and(|known| known.is_nil());
+        if known.is_some_and(|known| known != actual) && !needs_no_name {
             found.push(proto::DirectoryAssignment {
                 directory: bytes::Bytes::copy_from_slice(actual.as_bytes()),
                 topic_id: bytes::Bytes::copy_from_slice(partition.topic_id().as_bytes()),
@@ -135,8 +137,8 @@ mod tests {
     use ottla_metadata::image::INTERRUPTED_DIRECTORY;
     use ottla_metadata::image::LogIndex;
     use ottla_proto::metadata::metadata_record::Record;
-    use ottla_proto::metadata::{BrokerChangeRecord, DirectoryList, MetadataRecord};
-    use ottla_test_images::{TOPIC, image};
+    use ottla_proto::metadata::{BrokerChangeRecord, DirectoryList, MetadataRecord, PartitionRecord};
+    use ottla_test_images::{TOPIC, image, partition_record};
     use ottla_wire::records::{BatchBuilder, BatchOptions};
 
     use super::*;
@@ -161,10 +163,54 @@ mod tests {
         hears(manager, &decide(situation, &command).unwrap().records);
     }
 
+    /// The controller learns that the directory of this replica is the only one of the broker.
+    fn register_directory(manager: &ReplicaManager, partition: &Partition) {
+        let directory = manager.directories().id_of(&partition.log_dir()).unwrap();
+        let change = BrokerChangeRecord {
+            broker_id: 1,
+            broker_epoch: 10,
+            log_directories: Some(DirectoryList {
+                directories: vec![bytes::Bytes::copy_from_slice(directory.as_bytes())],
+            }),
+            ..Default::default()
+        };
+        hears(manager, &[MetadataRecord { record: Some(Record::BrokerChange(change)) }]);
+    }
+
     fn append(partition: &Partition) -> bool {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.add(Clock::wall_ms(), None, Some(b"value"), &[]).unwrap();
         partition.as_leader().append(builder.finish().unwrap(), 1, Clock::wall_ms()).is_ok()
+    }
+
+    #[test]
+    fn a_replica_of_a_removed_directory_is_online_in_the_last_one_but_does_not_lead_empty() {
+        let dir = tempfile::tempdir().unwrap();
+        let options = ReplicaOptions::new(BrokerId(1), vec![dir.path().to_owned()]);
+        let manager = ReplicaManager::open(options, Arc::default(), Arc::new(Grant::new())).unwrap();
+        manager.apply_image(&image(1, 1, -1, (5, 0), &[1]), None);
+        let partition = manager.by_name(TOPIC, 0).unwrap();
+        register_directory(&manager, &partition);
+        assert!(misplaced(&manager).is_empty(), "the only directory needs no name");
+
+        let in_removed = PartitionRecord {
+            replicas: vec![1],
+            directories: vec![vec![9; 16].into()],
+            has_records: true,
+            returning: vec![1],
+            ..partition_record(-1, (5, 1), &[1])
+        };
+        hears(&manager, &[MetadataRecord { record: Some(Record::Partition(in_removed)) }]);
+        let online_and_leader = || {
+            let image = manager.image();
+            let known = image.partition(partition.topic_id().into(), 0).unwrap();
+            (image.is_replica_online(known, BrokerId(1)), known.leader)
+        };
+        assert_eq!(online_and_leader(), (false, None));
+        tell(&manager);
+        assert_eq!(online_and_leader(), (true, None));
+        assert!(misplaced(&manager).is_empty());
+        assert!(!manager.log_report(partition.id()).unwrap().is_whole);
     }
 
     /// Its log breaks, and can be opened again a moment later: before the controller hears of it, or after.
@@ -183,16 +229,7 @@ mod tests {
             let manager = ReplicaManager::open(options, Arc::default(), grant).unwrap();
             manager.apply_image(&image(1, 1, 1, (5, 0), isr), None);
             let partition = manager.by_name(TOPIC, 0).unwrap();
-            let directory = manager.directories().id_of(&partition.log_dir()).unwrap();
-            let change = BrokerChangeRecord {
-                broker_id: 1,
-                broker_epoch: 10,
-                log_directories: Some(DirectoryList {
-                    directories: vec![bytes::Bytes::copy_from_slice(directory.as_bytes())],
-                }),
-                ..Default::default()
-            };
-            hears(&manager, &[MetadataRecord { record: Some(Record::BrokerChange(change)) }]);
+            register_directory(&manager, &partition);
             assert!(append(&partition));
             // Twice, and its files are closed.
             partition.maintenance().rest_if_idle();
