@@ -29,6 +29,7 @@ pub(super) fn wait(http: &str, limit: Duration, output: Output) -> anyhow::Resul
     let address = HttpAddress::parse(http).map_err(|message| Failure::usage(format!("--http: {message}")))?;
     let address = http_client::reached(&address);
     let deadline = Instant::now() + limit;
+    let mut earlier = None;
     loop {
         let left = deadline.saturating_duration_since(Instant::now()).max(PAUSE);
         let why_not = match http_client::get(&address, "/readyz", left) {
@@ -36,12 +37,13 @@ pub(super) fn wait(http: &str, limit: Duration, output: Output) -> anyhow::Resul
                 return output.done(&Document { ready: true }, |_| "ready".to_owned());
             }
             Ok(answer) => answer.body,
-            Err(error) => format!("{address}: {error}"),
+            Err(error) => super::reason_after_failure(earlier, format!("{address}: {error}"), left),
         };
         if Instant::now() + PAUSE >= deadline {
             let message = format!("the node is not ready after {}: {why_not}", show_duration(limit));
             return Err(Failure::new(message).into());
         }
+        earlier = Some(why_not);
         std::thread::sleep(PAUSE);
     }
 }
