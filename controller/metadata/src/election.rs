@@ -15,6 +15,13 @@ use crate::image::{
 };
 use crate::returning::{best_available, is_report_due, most_complete};
 
+/// How far the leader epoch rises when a new leader continues from its own log alone.
+///
+/// That happens after every replica has crashed, and a restore from volume snapshots looks the same. The metadata may then be older than a
+/// replica that returns later, the tiered store or a client, which all know later epochs. If one of those epochs were used again, different
+/// records would look the same.
+pub const NEW_BEGINNING_EPOCHS: i32 = 1_000;
+
 /// What an election may do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Election {
@@ -47,6 +54,8 @@ pub struct PartitionChange<'a> {
     bump_leader_epoch: bool,
     /// Its process has started again: if it was complete, it has to show that it is.
     returned: Option<BrokerId>,
+    /// See [`NEW_BEGINNING_EPOCHS`].
+    is_new_beginning: bool,
 }
 
 impl<'a> PartitionChange<'a> {
@@ -61,6 +70,7 @@ impl<'a> PartitionChange<'a> {
             gone: &[],
             bump_leader_epoch: false,
             returned: None,
+            is_new_beginning: false,
         }
     }
 
@@ -247,6 +257,7 @@ impl<'a> PartitionChange<'a> {
         self.new.eligible_leader_replicas.clear();
         self.new.returning.clear();
         self.new.recovering |= recovering;
+        self.is_new_beginning = true;
         self.lead(leader);
     }
 
@@ -311,7 +322,10 @@ impl<'a> PartitionChange<'a> {
         // A smaller ISR alone raises nothing: a fetch of who left it does not count any more, and it comes back only by its
         // current broker epoch. A new epoch would refuse every client and fail the appends that wait, at each dead follower.
         if leader_changed || self.bump_leader_epoch || left_replicas {
-            self.new.leader_epoch = LeaderEpoch(self.old.leader_epoch.0 + 1);
+            // A node that crashes again and again must not use up the epochs.
+            let jumps = self.is_new_beginning && self.old.leader_epoch.0 < i32::MAX / 2;
+            self.new.leader_epoch =
+                LeaderEpoch(self.old.leader_epoch.0 + if jumps { NEW_BEGINNING_EPOCHS } else { 1 });
         }
         if self.new == *self.old {
             return None;
@@ -417,6 +431,16 @@ mod tests {
         let change = PartitionChange::new(&image, &old, 1).election(Election::Unclean).without(&gone);
         let new = change.finish().unwrap();
         assert_eq!((new.leader, new.recovering), (Some(BrokerId(2)), true));
+    }
+
+    #[test]
+    fn a_leader_that_begins_alone_skips_the_epochs_that_a_restore_may_have_forgotten() {
+        let image = fence(cluster(&[(1, ""), (2, ""), (3, "")]), 1);
+        for (epoch, step) in [(5, NEW_BEGINNING_EPOCHS), (i32::MAX / 2, 1)] {
+            let old = PartitionImage { leader: None, leader_epoch: LeaderEpoch(epoch), ..partition(&[1], 1) };
+            let new = PartitionChange::new(&image, &old, 1).election(Election::Forced).finish().unwrap();
+            assert_eq!(new.leader_epoch, LeaderEpoch(epoch + step));
+        }
     }
 
     #[test]
