@@ -123,8 +123,8 @@ fn copy_directory(from: &Path, to: &Path) {
 /// I12. Controllers 1 and 2 come back from older backups than 3, and continue before it starts.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_controller_with_entries_that_the_majority_has_lost_ends_and_joins_again() {
-    // The new leader's log ends before that of controller 3, or after it.
-    for later_brokers in [1, 30] {
+    // The new leader's log ends before that of controller 3, or after it. Then its snapshot may replace everything that differs.
+    for (later_brokers, must_end) in [(1, true), (45, false)] {
         let (mut cluster, backups) = (Cluster::started(3).await, tempfile::tempdir().unwrap());
         let has = |id: i32| move |controller: &Controller| controller.image().broker(BrokerId(id)).is_some();
         cluster.register(10).await;
@@ -140,10 +140,17 @@ async fn a_controller_with_entries_that_the_majority_has_lost_ends_and_joins_aga
                 cluster.start(id).await;
             }
         }
-        for id in 20..30 {
+        for id in 20..60 {
             cluster.register(id).await;
         }
-        cluster.all_have("the brokers that will be lost", has(29)).await;
+        cluster.all_have("the brokers that will be lost", has(59)).await;
+        let term = async |cluster: &Cluster| {
+            let of_first = async || {
+                cluster.nodes[&1].controller.watch_leader().borrow().as_ref().map(|leader| leader.term)
+            };
+            eventually("a leader", of_first).await
+        };
+        let lost_term = term(&cluster).await;
         for id in [3, 1, 2] {
             cluster.kill(id).await;
         }
@@ -153,7 +160,7 @@ async fn a_controller_with_entries_that_the_majority_has_lost_ends_and_joins_aga
             cluster.start(id).await;
         }
         // Elections may have happened after the backups. A term that is used twice cannot be noticed.
-        for _ in 0..3 {
+        while term(&cluster).await <= lost_term {
             let leader = cluster.leader().await;
             cluster.kill(leader).await;
             cluster.start(leader).await;
@@ -163,13 +170,20 @@ async fn a_controller_with_entries_that_the_majority_has_lost_ends_and_joins_aga
             cluster.register(id).await;
         }
         cluster.start(3).await;
-        let failed = tokio::time::timeout(Duration::from_secs(60), cluster.nodes[&3].controller.failed());
-        assert!(failed.await.unwrap().contains("Start this node again"));
-        cluster.kill(3).await;
-        cluster.start(3).await;
+        let third = &cluster.nodes[&3].controller;
+        let failure = tokio::select! {
+            failure = third.failed() => Some(failure),
+            () = eventually("its end, or a snapshot", async || has(100)(third).then_some(())) => None,
+        };
+        assert!(failure.is_some() || !must_end);
+        if let Some(failure) = failure {
+            assert!(failure.contains("Start this node again"), "{failure}");
+            cluster.kill(3).await;
+            cluster.start(3).await;
+            assert!(cluster.path(3).join("raft-log.lost").exists());
+        }
         cluster.all_have("what the majority has", has(100)).await;
-        assert!(cluster.nodes.values().all(|node| !has(29)(&node.controller)));
-        assert!(cluster.path(3).join("raft-log.lost").exists());
+        assert!(cluster.nodes.values().all(|node| !has(20)(&node.controller)));
     }
 }
 
