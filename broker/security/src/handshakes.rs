@@ -21,6 +21,18 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A pause after the system refused a connection: file handles may be free again.
 const ACCEPT_RETRY_PAUSE: Duration = Duration::from_millis(50);
 
+/// Runs a handshake until its connection is sent away, and then does not poll it again.
+///
+/// In a flood, the oldest connections are both next to go and next to get a turn. With one last step each, closing them would be as slow
+/// as their handshakes, and so would accepting.
+pub async fn unless_sent_away<T>(leave: &CancellationToken, handshake: impl Future<Output = T>) -> Option<T> {
+    tokio::select! {
+        biased;
+        () = leave.cancelled() => None,
+        done = handshake => Some(done),
+    }
+}
+
 /// Accepts for as long as it is polled, and sends on what `handshake` makes of a connection; `None`: it was refused, and the log
 /// says so. `name` is how the log calls the port.
 pub async fn accept<T, Handshake>(
@@ -51,8 +63,7 @@ pub async fn accept<T, Handshake>(
         let (turns, asker) = (Arc::clone(&turns), guest.asker().clone());
         let (sender, handshake) = (sender.clone(), handshake(Visitor::new(socket, guest, port), address));
         tokio::spawn(async move {
-            // A connection that was sent away no longer counts, so it must close now and not when its next turn comes.
-            let steps = leave.run_until_cancelled(turns.step_by_step(&asker, handshake));
+            let steps = unless_sent_away(&leave, turns.step_by_step(&asker, handshake));
             match tokio::time::timeout(HANDSHAKE_TIMEOUT, steps).await.map(Option::flatten) {
                 // Nobody takes it any more when the server has ended.
                 Ok(Some(ready)) => drop(leave.run_until_cancelled(sender.send(ready)).await),
@@ -72,6 +83,16 @@ mod tests {
     use tokio::io::AsyncReadExt;
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_connection_that_is_sent_away_gets_no_last_step() {
+        let (leave, turn) = (CancellationToken::new(), tokio::sync::Notify::new());
+        let mut steps = std::pin::pin!(unless_sent_away(&leave, turn.notified()));
+        assert!(futures_util::FutureExt::now_or_never(&mut steps).is_none());
+        turn.notify_one();
+        leave.cancel();
+        assert_eq!(steps.await, None);
+    }
 
     #[tokio::test]
     async fn a_connection_that_is_sent_away_closes_although_its_handshake_is_waiting() {

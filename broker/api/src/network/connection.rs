@@ -17,6 +17,7 @@ use futures_util::{FutureExt, StreamExt};
 use ottla_link::alarm::sleep_until;
 use ottla_link::control_runtime::aside;
 use ottla_security::entrance::Guest;
+use ottla_security::handshakes::unless_sent_away;
 use ottla_security::holdings::Holding;
 use ottla_security::memory::{Memory, STALL_BYTES, STALL_LOOK};
 use ottla_security::principal_mapping::CertifiedClient;
@@ -122,13 +123,11 @@ pub(crate) async fn serve(
     mut guest: Guest,
 ) -> Ending {
     let stopping = guest.leave().clone();
-    let opened = tokio::select! {
-        opened = open(socket, &mut guest, &context) => opened,
-        () = stopping.cancelled() => return Ending::Stopping,
-    };
-    let (mut stream, certified) = match opened {
-        Ok(opened) => opened,
-        Err(ending) => return ending,
+    let (mut stream, certified) = match unless_sent_away(&stopping, open(socket, &mut guest, &context)).await
+    {
+        Some(Ok(opened)) => opened,
+        Some(Err(ending)) => return ending,
+        None => return Ending::Stopping,
     };
     let mut client = Client::new(peer, Arc::clone(&context.listener));
     let certificate_ends_at_ms = certified.as_ref().map(|certified| certified.ends_at_ms);
