@@ -1,5 +1,6 @@
 //! `ottla cluster …`: the cluster as a whole.
 
+mod attempts;
 mod local;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,8 +23,6 @@ use crate::profile::Session;
 const AWAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often `await` looks.
 const AWAIT_PAUSE: Duration = Duration::from_millis(50);
-/// If `await` has less time than this left for an attempt, even a node that works may not respond in time.
-const AWAIT_ATTEMPT_MIN: Duration = Duration::from_secs(1);
 /// A node that does not answer in this time is left out of the disks of `status`.
 const DISK_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -336,7 +335,7 @@ impl Await {
                     }
                     Some(reason) => reason,
                 },
-                Err(failure) => reason_after_failure(earlier, failure.to_string(), left),
+                Err(failure) => attempts::reason_after_failure(earlier, failure.to_string(), left),
             };
             if Instant::now() + AWAIT_PAUSE >= deadline {
                 let message = format!("the cluster is not ready after {}: {reason}", show_duration(limit));
@@ -368,11 +367,6 @@ impl Await {
             + usize::from(!reply.unreadable.is_empty());
         (self.healthy && troubles > 0).then(|| problems(reply).join("; "))
     }
-}
-
-/// Why `await` still waits after an attempt has failed. One that the deadline may have cut short says less than the one before it.
-fn reason_after_failure(earlier: Option<String>, failure: String, left: Duration) -> String {
-    earlier.filter(|_| left < AWAIT_ATTEMPT_MIN).unwrap_or(failure)
 }
 
 async fn look(session: &Session, asks_leaders: bool) -> Result<DescribeClusterReply, Failure> {
@@ -407,20 +401,6 @@ mod tests {
         assert_eq!(wait(Some(1), false).missing(&reply(&[false, true])), None);
         assert!(wait(None, false).missing(&reply(&[false, true])).is_some());
         assert!(wait(None, false).missing(&reply(&[])).is_some());
-    }
-
-    #[test]
-    fn an_attempt_that_the_deadline_cuts_short_does_not_hide_the_reason() {
-        let reason = |earlier: Option<&str>, left_ms| {
-            reason_after_failure(
-                earlier.map(str::to_owned),
-                "silent".to_owned(),
-                Duration::from_millis(left_ms),
-            )
-        };
-        assert_eq!(reason(Some("no leader"), 130), "no leader");
-        assert_eq!(reason(Some("no leader"), 5_000), "silent");
-        assert_eq!(reason(None, 130), "silent");
     }
 
     #[test]

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
+use super::attempts::reason_after_failure;
 use crate::failure::Failure;
 use crate::http_client;
 use crate::node_config::HttpAddress;
@@ -37,7 +38,7 @@ pub(super) fn wait(http: &str, limit: Duration, output: Output) -> anyhow::Resul
                 return output.done(&Document { ready: true }, |_| "ready".to_owned());
             }
             Ok(answer) => answer.body,
-            Err(error) => super::reason_after_failure(earlier, format!("{address}: {error}"), left),
+            Err(error) => reason_after_failure(earlier, format!("{address}: {error}"), left),
         };
         if Instant::now() + PAUSE >= deadline {
             let message = format!("the node is not ready after {}: {why_not}", show_duration(limit));
