@@ -185,8 +185,6 @@ struct Opened {
     identity: Arc<Identity>,
     store: SledStore,
     machine: StateMachine,
-    /// The cluster whose metadata was just set aside. This node must not form another.
-    former_cluster: Option<String>,
 }
 
 /// Opens everything on disk. Blocks.
@@ -218,12 +216,14 @@ fn open(directory: &Path, node_id: i32) -> Result<Opened, StartError> {
         identity::set_aside(directory, &[snapshot_file::NAME, identity::NAME]).map_err(io_error)?;
         identity = Identity::open(directory, node_id)?;
     }
-    let former_cluster = (identity.raft_id() != raft_id && !cluster_id.is_empty()).then_some(cluster_id);
+    if identity.raft_id() != raft_id && !cluster_id.is_empty() {
+        identity.note_cluster_to_join(&cluster_id)?;
+    }
     let identity = Arc::new(identity);
     store.give_up_leadership(identity.raft_id()).map_err(io_error)?;
     let machine =
         StateMachine::open(directory.to_path_buf(), Some(Arc::clone(&identity))).map_err(io_error)?;
-    Ok(Opened { identity, store, machine, former_cluster })
+    Ok(Opened { identity, store, machine })
 }
 
 fn raft_config(options: &ControllerOptions) -> Result<Arc<openraft::Config>, StartError> {
@@ -313,7 +313,7 @@ impl Controller {
         Box::pin(Self::open_and_start(options))
     }
 
-    async fn open_and_start(mut options: ControllerOptions) -> Result<Self, StartError> {
+    async fn open_and_start(options: ControllerOptions) -> Result<Self, StartError> {
         let config = raft_config(&options)?;
         let places = places(&options);
         let voters = Arc::clone(&places.voters);
@@ -321,14 +321,13 @@ impl Controller {
         let opened = tokio::task::spawn_blocking(move || open(&directory, node_id))
             .await
             .map_err(|error| StartError::Raft(error.to_string()))??;
-        let Opened { identity, store, machine, former_cluster } = opened;
-        options.disks_of = options.disks_of.or(former_cluster);
+        let Opened { identity, store, machine } = opened;
         if let Some(cluster_id) = &options.cluster_id {
             identity.check_cluster(cluster_id, "the configuration")?;
         }
         if let Some(cluster_id) = options.disks_of.clone() {
             let identity = Arc::clone(&identity);
-            tokio::task::spawn_blocking(move || identity.adopt_cluster(&cluster_id, "the log directories"))
+            tokio::task::spawn_blocking(move || identity.note_cluster_to_join(&cluster_id))
                 .await
                 .map_err(|error| StartError::Raft(error.to_string()))??;
         }
@@ -420,6 +419,7 @@ impl Controller {
             ]),
         };
         let keeper = Keeper {
+            disks_of: identity.cluster_to_join(),
             identity,
             places,
             network,
@@ -428,7 +428,6 @@ impl Controller {
             changes,
             heard,
             proposed_cluster_id: cluster_id,
-            disks_of: options.disks_of,
             waits_for,
         };
         controller.keep(keeper).await?;

@@ -73,6 +73,9 @@ struct Content {
     /// The majority has continued without entries that this disk has applied (`quorum/divergence.rs`).
     #[serde(default)]
     has_diverged: bool,
+    /// The cluster was there before this disk, so the node must not form it.
+    #[serde(default)]
+    must_join: bool,
 }
 
 /// The identity; the cluster id is written as soon as it is known.
@@ -88,6 +91,7 @@ struct State {
     cluster_id: String,
     has_voted: bool,
     has_diverged: bool,
+    must_join: bool,
 }
 
 impl Identity {
@@ -105,6 +109,7 @@ impl Identity {
                     cluster_id: String::new(),
                     has_voted: false,
                     has_diverged: false,
+                    must_join: false,
                 };
                 write(&path, &content).map_err(|error| IdentityError::Io(name.clone(), error))?;
                 content
@@ -121,6 +126,7 @@ impl Identity {
             cluster_id: content.cluster_id,
             has_voted: content.has_voted,
             has_diverged: content.has_diverged,
+            must_join: content.must_join,
         };
         Ok(Self { path, raft_id: content.raft_id, state: Mutex::new(state) })
     }
@@ -152,6 +158,22 @@ impl Identity {
     /// See [`Self::has_diverged`]; durable on return. Blocks the first time.
     pub(crate) fn note_divergence(&self) -> Result<(), IdentityError> {
         self.change(|state| !std::mem::replace(&mut state.has_diverged, true))
+    }
+
+    /// The cluster that this node has to join, and must not form.
+    pub(crate) fn cluster_to_join(&self) -> Option<String> {
+        let state = self.state.lock();
+        state.must_join.then(|| state.cluster_id.clone())
+    }
+
+    /// See [`Self::cluster_to_join`]; durable on return. Blocks. With the id alone, the next start would form an empty cluster of that
+    /// name, and the brokers would take all their logs for those of deleted topics.
+    pub(crate) fn note_cluster_to_join(&self, cluster_id: &str) -> Result<(), IdentityError> {
+        self.check_cluster(cluster_id, "the log directories")?;
+        self.change(|state| {
+            (state.cluster_id, state.must_join) = (cluster_id.to_owned(), true);
+            true
+        })
     }
 
     /// Refuses another cluster than ours. Empty names agree with everything.
@@ -188,6 +210,7 @@ impl Identity {
             cluster_id: next.cluster_id.clone(),
             has_voted: next.has_voted,
             has_diverged: next.has_diverged,
+            must_join: next.must_join,
         };
         write(&self.path, &content)
             .map_err(|error| IdentityError::Io(self.path.display().to_string(), error))?;

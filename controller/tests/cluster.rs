@@ -116,6 +116,29 @@ async fn a_follower_that_was_away_gets_a_snapshot_and_a_wiped_disk_joins_as_a_ne
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_controller_without_its_metadata_forms_no_empty_cluster_however_often_it_starts() {
+    for has_identity in [true, false] {
+        let mut cluster = Cluster::new(1);
+        cluster.start(1).await;
+        cluster.register(5).await;
+        let cluster_id = cluster.nodes[&1].controller.cluster_id();
+        cluster.kill(1).await;
+        let lost = if has_identity { cluster.path(1).join("raft-log") } else { cluster.path(1) };
+        std::fs::remove_dir_all(lost).unwrap();
+        // Only the first start finds no cluster id in the metadata directory, and learns it from the logs.
+        for disks_of in [Some(cluster_id).filter(|_| !has_identity), None] {
+            let next = tempfile::tempdir().unwrap();
+            let started = Controller::start(ControllerOptions { disks_of, ..cluster.options(1) }).await;
+            assert!(started.err().unwrap().to_string().contains("metadata is missing"));
+            // A start that fails ends its process. Here its store is still open, so the next one gets a copy.
+            let used = next.path().join("used");
+            std::fs::rename(cluster.path(1), &used).unwrap();
+            copy_directory(&used, &cluster.path(1));
+        }
+    }
+}
+
 fn copy_directory(from: &Path, to: &Path) {
     assert!(std::process::Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
 }

@@ -240,7 +240,7 @@ impl Keeper {
         if let Some(cluster) = &self.disks_of {
             return Err(format!(
                 "the log directories belong to cluster {cluster}, but the cluster metadata is missing; a new \
-                 cluster would not have any of its topics"
+                 cluster would not have any of its topics. Restore the metadata, or move what is left of it away and use --adopt"
             ));
         }
         let identity = Arc::clone(&self.identity);
