@@ -24,8 +24,8 @@ const OF_BROKERS: [&str; 2] =
     ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
 /// The lost cluster has given out fewer producer ids than this since it wrote its catalog.
 const PRODUCER_ID_MARGIN: i64 = 1 << 32;
-/// And it has had fewer elections of one partition than this since its last note. Clients ignore an epoch that goes back.
-const LEADER_EPOCH_MARGIN: i32 = 1_000;
+/// And the leader epoch of a partition has risen by less than this since its last note. Clients ignore an epoch that goes back.
+const LEADER_EPOCH_MARGIN: i32 = 100 * crate::election::NEW_BEGINNING_EPOCHS;
 /// The leader epochs of a read-only cluster are above those of all records that it will ever serve.
 pub(super) const READ_ONLY_LEADER_EPOCH: i32 = 1 << 30;
 

@@ -7,6 +7,7 @@ use std::process::{Child, Command, ExitStatus};
 use std::time::{Duration, Instant};
 
 use ottla_link::simulation;
+use ottla_metadata::election::NEW_BEGINNING_EPOCHS;
 use ottla_verify::{Checker, Header, Invariant, Report, State, Topic, VERSION, Verdict};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
@@ -284,7 +285,10 @@ impl Run {
             overruled_files: files.filter(|in_file| metadata::minimum(image, *in_file) != *in_file).count()
                 as u64,
             recovered_unsynced: self.troubles.recovered_unsynced.unwrap_or(0),
-            leader_changes: partitions.map(|partition| i64::from(partition.leader_epoch.0)).sum(),
+            leader_changes: partitions
+                .map(|partition| partition.leader_epoch.0)
+                .map(|epoch| i64::from(epoch / NEW_BEGINNING_EPOCHS + epoch % NEW_BEGINNING_EPOCHS))
+                .sum(),
             simulated_ms: cluster.now_us() / 1_000,
             fingerprint: self.fingerprint.finish(),
             history,
