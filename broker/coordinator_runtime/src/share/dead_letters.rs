@@ -184,27 +184,27 @@ impl DeadLetterWriter {
         let caller = live.lock().caller.clone();
         caller.wait().await;
         let asker = caller.owner().cloned().unwrap_or_default();
-        if copies_records(&self.replicas.image(), group_id) {
-            // Without a turn to write: a store that hangs must not hold up the letters of other partitions.
-            when_readable(|| self.turns.contents(&asker, &live.replica, letters, 0)).await;
-        }
+        // Without a turn to write: a store that hangs must not hold up the letters of other partitions.
+        let look = || async { self.turns.contents(&asker, &live.replica, letters, 0).await.map(|_| true) };
+        let copies = copies_records(&self.replicas.image(), group_id) && when_readable(look).await;
         // Nobody closes the semaphores, so this does not fail.
         let turn = self.turns.writes.take(&asker).await;
-        Box::pin(self.write_in_turn(live, letters, target, (&caller, &asker), turn)).await
+        Box::pin(self.write_in_turn(live, (letters, copies), target, (&caller, &asker), turn)).await
     }
 
     async fn write_in_turn(
         &self,
         live: &LivePartition,
-        letters: &[DeadLetters],
+        (letters, copies): (&[DeadLetters], bool),
         target: Target,
         (caller, asker): (&Caller, &Asker),
         turn: Result<Turn, AcquireError>,
     ) -> Result<Vec<DeadLetters>, Failure> {
         let group_id = &live.key.group_id;
-        let copies = copies_records(&self.replicas.image(), group_id);
         let contents = if copies {
-            self.turns.contents(asker, &live.replica, letters, target.bytes_max).await.unwrap_or_default()
+            let contents = self.turns.contents(asker, &live.replica, letters, target.bytes_max).await;
+            contents
+                .ok_or_else(|| Failure::Passes("cannot read the records that the letters copy".to_owned()))?
         } else {
             Contents::default()
         };
