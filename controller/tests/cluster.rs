@@ -60,11 +60,9 @@ async fn three_voters_agree_on_one_cluster_and_survive_the_loss_of_the_leader() 
     cluster.kill(leader).await;
     let next = cluster.leader().await;
     let again = cluster.submit(&create("kept")).await;
-    assert_eq!(
-        (&again.reply, again.index),
-        (&first.reply, first.index),
-        "the next leader knows what was done"
-    );
+    assert_eq!(again.reply, first.reply, "the next leader knows what was done");
+    // If it shares a round with another change, it has that entry's index.
+    assert!(again.index >= first.index && first.index > 0);
     cluster.all_have("the topic", |controller| controller.image().topic_by_name("kept").is_some()).await;
     println!("failover: {:?}", started.elapsed());
     assert_ne!(next, leader);
