@@ -739,6 +739,7 @@ mod tests {
         std::fs::remove_dir_all(path.join(LOG_DIRECTORY)).unwrap();
         let other = reopened().unwrap();
         assert!(other.node_id == 1 && other != first);
-        assert_eq!(Identity::open(path, 1).unwrap().cluster_id(), "", "it joins whichever cluster is there");
+        let to_join = Identity::open(path, 1).unwrap().cluster_to_join();
+        assert_eq!(to_join.as_deref(), Some("abc"), "it joins its own cluster, and forms none");
     }
 }
