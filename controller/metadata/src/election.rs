@@ -13,7 +13,7 @@ use crate::features;
 use crate::image::{
     BrokerId, INTERRUPTED_DIRECTORY, LeaderEpoch, LogReport, MetadataImage, PartitionEpoch, PartitionImage,
 };
-use crate::returning::{best_available, is_report_due, most_complete};
+use crate::returning::{best_available, is_report_due, most_complete, report};
 
 /// How far the leader epoch rises when a new leader continues from its own log alone.
 ///
@@ -176,7 +176,9 @@ impl<'a> PartitionChange<'a> {
     pub fn returned(mut self, id: BrokerId) -> Self {
         let was_complete = self.old.isr.contains(&id) || self.old.eligible_leader_replicas.contains(&id);
         self.returned = Some(id).filter(|_| was_complete || self.old.returning.contains(&id));
-        self.new.log_reports.retain(|report| report.broker != id);
+        if !self.new.has_lost_only_copy() {
+            self.new.log_reports.retain(|report| report.broker != id);
+        }
         self
     }
 
@@ -253,6 +255,10 @@ impl<'a> PartitionChange<'a> {
 
     /// Nobody else counts as complete any more. `recovering`: the leader may lack records.
     fn lead_alone(&mut self, leader: BrokerId, recovering: bool) {
+        // From now on, an empty log is all of the partition. Otherwise it would need another unclean election after each restart.
+        if report(self.image, &self.new, leader).is_some_and(|report| report.log_end == 0) {
+            self.new.has_records = false;
+        }
         self.new.isr = vec![leader];
         self.new.eligible_leader_replicas.clear();
         self.new.returning.clear();

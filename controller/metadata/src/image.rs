@@ -203,7 +203,7 @@ pub struct PartitionImage {
     pub partition_epoch: PartitionEpoch,
     /// An unclean leader has not yet confirmed that it recovered.
     pub recovering: bool,
-    /// There are records, or were: an empty log is not all of the partition.
+    /// There are records, or were: an empty log is not all of the partition. The election of an empty replica resets it.
     pub has_records: bool,
     /// Kafka stopped one of the returning replicas cleanly. So the logs of replicas that are not returning do not count.
     pub has_flushed_member: bool,
@@ -255,6 +255,13 @@ impl PartitionImage {
     pub fn directory(&self, replica: BrokerId) -> Uuid {
         let at = self.replicas.iter().position(|id| *id == replica);
         at.and_then(|at| self.directories.get(at)).copied().unwrap_or_default()
+    }
+
+    /// Whether the only replica has reported that its records are gone, also before its broker last started. It waits with a new, empty
+    /// log then. After a crash, that log looks like one whose records were never flushed, which may lead.
+    pub fn has_lost_only_copy(&self) -> bool {
+        self.replicas.len() == 1
+            && self.log_reports.iter().any(|report| report.log_end == 0 && !report.is_whole)
     }
 
     /// Whether its replicas are to say what they hold: the one that has most is to lead.

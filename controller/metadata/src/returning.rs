@@ -24,7 +24,11 @@ pub(crate) struct MostComplete {
 }
 
 /// What a replica said in its broker's present registration.
-fn report<'a>(image: &MetadataImage, partition: &'a PartitionImage, id: BrokerId) -> Option<&'a LogReport> {
+pub(crate) fn report<'a>(
+    image: &MetadataImage,
+    partition: &'a PartitionImage,
+    id: BrokerId,
+) -> Option<&'a LogReport> {
     let epoch = image.broker(id)?.epoch;
     partition.log_reports.iter().find(|report| report.broker == id && report.broker_epoch == epoch)
 }

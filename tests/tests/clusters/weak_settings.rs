@@ -64,9 +64,9 @@ fn records_that_another_replica_has_survive_the_leaders_disk() {
     }
 }
 
-/// How many topics have records according to the metadata log. Only a dump shows that, and it refuses the directory of a running node,
-/// so it gets a copy.
-fn topics_with_records(data: &Path) -> anyhow::Result<usize> {
+/// How many topics have had a partition with this field in the metadata log. Only a dump shows that, and it refuses the directory of a
+/// running node, so it gets a copy.
+fn topics_with(data: &Path, field: &str) -> anyhow::Result<usize> {
     let copy = tempfile::tempdir()?;
     let copied =
         Command::new("cp").arg("-R").arg(data.join("__cluster_metadata")).arg(copy.path()).output()?;
@@ -75,7 +75,7 @@ fn topics_with_records(data: &Path) -> anyhow::Result<usize> {
     // A partition can have several records. Each begins with the ID of the topic.
     let topics: BTreeSet<&str> = dump
         .lines()
-        .filter(|line| line.contains("has_records: true"))
+        .filter(|line| line.contains(field))
         .filter_map(|line| line.split(", partition: ").next())
         .collect();
     Ok(topics.len())
@@ -97,22 +97,43 @@ fn an_only_replica_goes_on_after_a_power_failure_but_waits_for_files_that_are_mi
     let node = cluster.node(1).unwrap();
     let data = node.data_directory();
     eventually(PATIENCE, "the controller knows that the three topics have records", || {
-        Ok((topics_with_records(&data)? == 3).then_some(()))
+        Ok((topics_with(&data, "has_records: true")? == 3).then_some(()))
     })
     .unwrap();
     node.kill().unwrap();
     File::create(data.join("emptied-0").join(DATA_FILE)).unwrap();
     fs::remove_file(data.join("without-file-0").join(DATA_FILE)).unwrap();
     remove(&data.join("without-directory-0"));
-    node.start().unwrap();
-    let mut produce = |topic: &str| {
-        let mut connection = Connection::open(&cluster.node(1)?.kafka(), PATIENCE)?;
-        anyhow::Ok(connection.produce(topic, 0, -1, "next")?.error)
+    let address = node.kafka();
+    let produce = |topic: &str| {
+        anyhow::Ok(
+            Connection::open(&address, PATIENCE)?.produce(topic, 0, -1, "next")?.error == ErrorCode::None,
+        )
     };
-    eventually(PATIENCE, "the emptied partition has a leader", || {
-        Ok((produce("emptied")? == ErrorCode::None).then_some(()))
+    let await_leader = |topic: &str| {
+        eventually(PATIENCE, "the partition has a leader", || Ok(produce(topic)?.then_some(()))).unwrap();
+    };
+    let node = cluster.node(1).unwrap();
+    node.start().unwrap();
+    await_leader("emptied");
+    eventually(PATIENCE, "the controller knows that two replicas have lost their records", || {
+        Ok((topics_with(&data, "is_whole: false")? == 2).then_some(()))
     })
     .unwrap();
-    assert_ne!(produce("without-file").unwrap(), ErrorCode::None);
-    assert_ne!(produce("without-directory").unwrap(), ErrorCode::None);
+    assert!(!produce("without-file").unwrap() && !produce("without-directory").unwrap());
+
+    // After another crash, their new logs look as if they had never been flushed.
+    node.kill().unwrap();
+    node.start().unwrap();
+    await_leader("emptied");
+    assert!(!produce("without-file").unwrap() && !produce("without-directory").unwrap());
+
+    // One unclean election is enough, also if the node restarts before the next record.
+    let elect = ["partition", "elect", "without-file:0", "--unclean"];
+    cluster.ottla(&elect).unwrap().ok().unwrap();
+    let node = cluster.node(1).unwrap();
+    node.stop().unwrap();
+    node.start().unwrap();
+    await_leader("without-file");
+    assert!(!produce("without-directory").unwrap());
 }

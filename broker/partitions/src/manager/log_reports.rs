@@ -87,8 +87,10 @@ impl LogReporter<'_> {
         let log = state.log.as_deref();
         let log_end = self.own_end(log);
         // Waiting helps when a disk is not mounted or another replica may return. Here the file is there, and there is nobody else.
-        let is_all_that_is_left =
-            log_end == Offset::ZERO && state.was_never_flushed && partition.replicas.len() == 1;
+        let is_all_that_is_left = log_end == Offset::ZERO
+            && state.was_never_flushed
+            && partition.replicas.len() == 1
+            && !partition.has_lost_only_copy();
         ReplicaLog {
             topic_id: bytes::Bytes::copy_from_slice(self.replica.topic_id().as_bytes()),
             partition: self.replica.index(),

@@ -159,6 +159,26 @@ fn the_only_replica_with_an_emptied_disk_leads_when_somebody_asks_for_it() {
     assert_eq!((leads(&image), t(&image).recovering), (Some(1), true));
 }
 
+#[test]
+fn the_loss_of_the_only_copy_is_remembered_until_the_records_are_back() {
+    let image = tell(&start(&written(&[1], "1"), 1, false), 1, (-1, 0, false));
+    let image = start(&image, 1, false);
+    assert_eq!((leads(&image), t(&image).has_lost_only_copy()), (None, true));
+    let image = tell(&image, 1, (0, 7, true));
+    assert_eq!((leads(&image), t(&image).has_lost_only_copy()), (Some(1), false));
+}
+
+#[test]
+fn records_that_were_given_up_are_not_missed_again() {
+    for (log_end, has_records) in [(0, false), (3, true)] {
+        let image = start(&fenced(&written(&[1, 2], "2"), 2), 1, false);
+        let image = tell(&image, 1, (if log_end == 0 { -1 } else { 0 }, log_end, false));
+        let (_, image) = elect(&image, true, &[("t", 0)]);
+        assert_eq!((leads(&image), t(&image).has_records), (Some(1), has_records));
+        assert!(t(&tell(&image, 1, (1, 9, true))).has_records, "new records count");
+    }
+}
+
 /// A partition that nobody has written to has lost nothing.
 #[test]
 fn an_empty_log_of_a_new_partition_leads() {
