@@ -124,8 +124,8 @@ pub(crate) fn look_at_owners(config: &NodeConfig, adopts: bool) -> anyhow::Resul
         );
         return Err(Failure::new(text)
             .hint(
-                "restore the metadata (check metadata.log.dir, and see docs/backup.md), or use --adopt to \
-                   start a new cluster with the partitions in log.dirs",
+                "restore the metadata (check metadata.log.dir, and see docs/backup.md). If this is the only broker, \
+                 you can also use --adopt to start a new cluster with the partitions in log.dirs",
             )
             .into());
     }

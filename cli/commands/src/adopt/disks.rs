@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 
 use crate::failure::Failure;
 use crate::node_config::NodeConfig;
+use ottla_log::TierFile;
 use ottla_log::directory::{self, FoundDirectory, Kind};
+use ottla_metadata::config::get_bool;
 use ottla_metadata::kafka::{KafkaPartition, names_directory, where_is_the_directory};
 use uuid::Uuid;
 
@@ -66,7 +68,31 @@ impl Found {
                 .hint("start Kafka, let it finish the move, and stop it again")
                 .into());
         }
+        found.refuse_tiered(config)?;
         Ok(found)
+    }
+
+    /// Disks with a tier index are from an Ottla cluster that has lost its metadata. The new cluster would have the same ID, so it would
+    /// own the store without knowing what is in it, and replace the notes that `ottla tier recover` needs.
+    fn refuse_tiered(&self, config: &NodeConfig) -> anyhow::Result<()> {
+        if !get_bool(&config.properties, "remote.log.storage.system.enable") {
+            return Ok(());
+        }
+        for place in self.rest() {
+            if TierFile::Index.read(&place.path)?.is_some() {
+                let text = format!(
+                    "{} has records in tiered storage, which --adopt would lose",
+                    place.path.display()
+                );
+                return Err(Failure::new(text)
+                    .hint(
+                        "restore the metadata, or start with empty disks and run 'ottla tier recover'. To keep only what is in \
+                         log.dirs, set remote.log.storage.system.enable=false, and never give this cluster the same store again",
+                    )
+                    .into());
+            }
+        }
+        Ok(())
     }
 
     /// Paths of the log directories in which nobody has written anything.

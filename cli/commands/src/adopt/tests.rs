@@ -258,6 +258,19 @@ fn a_move_that_has_left_only_its_copy_is_refused() {
 }
 
 #[test]
+fn disks_with_records_in_a_store_that_the_node_would_own_are_refused() {
+    let disk = Disk::new();
+    let tiered = [("remote.log.storage.system.enable", "true"), ("ottla.tier.url", "file:///store")];
+    assert!(disk.adopt(&tiered).is_ok());
+    std::fs::write(disk.path("orders-2/tier-index"), "").unwrap();
+    // Kafka's metadata log may still be there from an earlier take-over.
+    assert!(disk.adopt(&tiered).unwrap_err().contains("orders-2 has records in tiered storage"));
+    std::fs::remove_dir_all(disk.path("__cluster_metadata-0")).unwrap();
+    assert!(disk.adopt(&tiered).unwrap_err().contains("ottla tier recover"));
+    assert!(disk.adopt(&[]).is_ok());
+}
+
+#[test]
 fn one_of_several_nodes_needs_its_whole_metadata_log_and_a_list_of_voters() {
     let refusal = |disk: &Disk, set: &[(&str, &str)]| {
         crate::failure::messages(&Beginning::default().adopt(&disk.config(set)).unwrap_err()).join("\n")
