@@ -156,9 +156,9 @@ pub struct ConfigDefinition {
 
 impl ConfigDefinition {
     /// Whether it decides how clients log in. Kafka changes such a property at run time only for listeners that are added at run time. On a
-    /// listener that is in use, it could keep everyone out, so that nobody could change it back.
+    /// listener that is in use, it could keep everyone out, so that nobody could change it back. The properties for Kerberos have no effect.
     pub fn decides_on_logins(&self) -> bool {
-        self.name.starts_with("sasl.")
+        self.name.starts_with("sasl.") && !self.name.starts_with("sasl.kerberos.")
     }
 }
 

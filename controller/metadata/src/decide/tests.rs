@@ -577,6 +577,8 @@ fn a_change_of_configs_that_cannot_be_is_refused_whole_with_kafkas_code() {
         [(SET, "min.compaction.lag.ms", Some("2")), (SET, "max.compaction.lag.ms", Some("1"))];
     assert_eq!(alter(&image, Topic, "t", false, &contradiction).0, InvalidConfig);
     assert_eq!(alter(&image, Topic, "t", false, &[(DELETE, "no.such", None)]).0, ErrorCode::None);
+    let without_effect = [(SET, "sasl.kerberos.min.time.before.relogin", Some("58000"))];
+    assert_eq!(alter(&image, Broker, "1", false, &without_effect).0, ErrorCode::None);
 }
 
 #[test]
