@@ -43,7 +43,7 @@ const ZSTD_FAST_LEVEL_MAX: i32 = 3;
 const BATCH_WORK_BYTES: u64 = 4 << 10;
 const ENCODER_WORK_BYTES: u64 = 64 << 10;
 const ITEMS_SMALL: u64 = 50_000;
-/// No topic takes a larger batch, also after decompression. Followers fetch all topics on one connection, and refuse a response of twice this size.
+/// No topic takes a larger batch, also after decompression. Followers refuse a response of twice this size.
 pub(crate) const BATCH_BYTES_MAX: usize = 128 << 20;
 /// The topic's codec may make a batch this large, or [`GROWTH_MAX`] times as large as it was sent.
 const GROWN_BYTES_MAX: usize = 16 << 20;

@@ -25,6 +25,7 @@ use uuid::Uuid;
 use crate::manager::ReplicaManager;
 use crate::partition::Partition;
 use crate::partition::read::{FetchPartition, FetchResult, FetchingReplica, Isolation};
+use crate::replication::lane::NO_LARGE_BATCHES;
 use crate::rules::BATCH_BYTES_MAX;
 use crate::shared::PartitionId;
 use crate::waiter::{FetchInterest, InterestKind};
@@ -77,7 +78,7 @@ pub struct FetchRequest {
     pub replica: Option<FetchingReplica>,
     /// Whether followers may answer this consumer (from version 11 on).
     pub allow_follower: bool,
-    /// Where the consumer is (KIP-392); empty: it has not said.
+    /// Where the consumer is (KIP-392); empty: it has not said. For followers, see [`crate::replication::lane`].
     pub rack: String,
     /// The listener that the consumer came by: a follower is of use to it only there.
     pub listener: String,
@@ -506,9 +507,13 @@ fn look_at(
         preferred_read_replica,
         at_least_one_batch: bytes_so_far == 0,
     };
-    partition
-        .reader()
-        .fetch_for(&fetch, Requester { user: &request.owner.name, quota: request.download_quota.as_ref() })
+    let by = Requester { user: &request.owner.name, quota: request.download_quota.as_ref() };
+    let result = partition.reader().fetch_for(&fetch, by);
+    let is_large = result.slice.as_ref().is_some_and(|slice| slice.length > request.bytes_max);
+    if is_large && request.replica.is_some() && request.rack == NO_LARGE_BATCHES {
+        return FetchResult::refused(ErrorCode::MessageTooLarge);
+    }
+    result
 }
 
 /// The refusal of a partition that has no replica here; where others have it, with its leader (KIP-951).

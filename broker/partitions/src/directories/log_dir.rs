@@ -54,6 +54,8 @@ pub struct LogDir {
     file_system: Option<FileSystem>,
     /// Followers that wait for this disk take turns, so that they need only a few threads.
     pub(crate) follower_turns: DiskTurns,
+    /// The same for their appends that only wait for the page cache.
+    pub(crate) follower_append_turns: DiskTurns,
     pub(crate) append_pace: AppendPace,
     /// What the checkpoints may still say of replicas that are gone.
     pub stale_names: Mutex<StaleNames>,
@@ -89,6 +91,7 @@ impl LogDir {
             young_logs: WorkQueue::default(),
             file_system,
             follower_turns: DiskTurns::default(),
+            follower_append_turns: DiskTurns::default(),
             append_pace: AppendPace::default(),
             stale_names: Mutex::default(),
             checkpoints,

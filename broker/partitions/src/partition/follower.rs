@@ -8,6 +8,8 @@ use ottla_replica::Input;
 use ottla_replica::follower::{EpochEnd, truncation_offset};
 
 use super::{Partition, State};
+use crate::replication::lane::Lane;
+use crate::shared::Following;
 use crate::tier::replica::log_start;
 use crate::waiter::Wakes;
 
@@ -22,6 +24,15 @@ pub struct FetchPosition {
     pub last_fetched_epoch: LeaderEpoch,
     /// The epoch to fetch under.
     pub leader_epoch: LeaderEpoch,
+}
+
+/// What a follower's work waits for. Each kind has its own turns, so that a plain append never waits behind thousands of syncs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Wait {
+    /// An append that changes nothing else.
+    PageCache,
+    /// A sync, a new segment or a truncation.
+    Disk,
 }
 
 /// Why an answer was not applied.
@@ -87,6 +98,10 @@ impl State {
         self.waiting.wake_fetches(wakes);
     }
 
+    pub(super) fn lane(&self, leader_epoch: LeaderEpoch) -> Lane {
+        if self.large_batches_epoch == Some(leader_epoch) { Lane::LargeBatches } else { Lane::Ordinary }
+    }
+
     /// The log, if this replica follows in this leader epoch.
     pub(crate) fn followed_log(&self, leader_epoch: LeaderEpoch) -> Result<&Log, FollowError> {
         if !self.machine.is_follower() || self.machine.leader_epoch() != leader_epoch {
@@ -123,14 +138,36 @@ impl Follower<'_> {
         })
     }
 
-    /// Whether [`Self::append`] could wait for the disk: it would change more than the page cache, or the disk is slow.
-    pub(crate) fn needs_disk(&self, records: &[u8], leader_log_start: Offset) -> bool {
+    /// The only lane in which the partition may be fetched.
+    pub(crate) fn lane(&self) -> Lane {
+        self.partition.lock().lane(self.leader_epoch)
+    }
+
+    /// Hands the partition to the fetcher for large batches, unless the epoch is over. The caller must be done with it.
+    pub(crate) fn move_to_large_batches(&self, leader: BrokerId) {
+        let (mut state, leader_epoch) = (self.partition.lock(), self.leader_epoch);
+        if state.followed_log(leader_epoch).is_ok() {
+            state.large_batches_epoch = Some(leader_epoch);
+            // Under the lock, so that this cannot replace the news of a later epoch.
+            let following =
+                Following { id: self.partition.id(), leader, leader_epoch, lane: Lane::LargeBatches };
+            self.partition.shared.following.push(following);
+        }
+    }
+
+    /// What [`Self::append`] could wait for. `None`: it only changes the page cache, and that is fast at present.
+    pub(crate) fn waits_for(&self, records: &[u8], leader_log_start: Offset) -> Option<Wait> {
         let (state, shared) = (&mut *self.partition.lock(), &self.partition.shared);
-        let Some(log) = &mut state.log else { return false };
-        shared.early_rolls.decide(log, records, &shared.grant, &mut state.early_roll_ms)
-            || (!records.is_empty() && state.log_dir.append_pace.is_slow(shared.grant.clock().monotonic_ms()))
+        let log = state.log.as_mut()?;
+        if shared.early_rolls.decide(log, records, &shared.grant, &mut state.early_roll_ms)
             || (log_start(log, state.tier.as_deref()) < leader_log_start
                 && leader_log_start <= log.end_offset())
+        {
+            return Some(Wait::Disk);
+        }
+        let is_slow =
+            !records.is_empty() && state.log_dir.append_pace.is_slow(shared.grant.clock().monotonic_ms());
+        is_slow.then_some(Wait::PageCache)
     }
 
     /// Appends what the leader sent and adopts its high watermark and log start. Gives the next position.

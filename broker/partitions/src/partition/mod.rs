@@ -68,6 +68,7 @@ use self::waiting::WaitingRequests;
 use crate::directories::checkpoints::Checkpointed;
 use crate::directories::log_dir::LogDir;
 use crate::directories::{Damaged, Directories, Renamed};
+use crate::replication::lane::Lane;
 use crate::rules::{ProduceRefusal, Rules};
 use crate::shared::{Following, IsrProposal, PartitionId, ReplicaShared};
 use crate::tier::replica::{ReplicaTier, log_start};
@@ -109,6 +110,8 @@ pub struct State {
     pub(super) refused: RefusedBatches,
     /// When it last closed a small segment, or was opened; see `shared/rolls.rs`.
     early_roll_ms: u64,
+    /// The last leader epoch in which this follower has met a large batch; see `replication/lane.rs`.
+    large_batches_epoch: Option<LeaderEpoch>,
     /// The log's end when it was last looked at whether somebody appends; -1: not yet.
     end_seen: Offset,
     /// Tiered storage was turned off, and the next retention check removes its files. They do no harm: they name their generation.
@@ -253,6 +256,7 @@ impl Partition {
             verifier: TransactionVerifier::new(),
             refused: RefusedBatches::default(),
             early_roll_ms: shared.grant.clock().monotonic_ms(),
+            large_batches_epoch: None,
             end_seen,
             has_unused_tier_files: false,
             sleep: Sleep::awake(&shared.awake, id),
@@ -421,13 +425,15 @@ impl Partition {
             }
             Effect::Follow { leader, leader_epoch } => {
                 state.begin_to_follow(leader, wakes);
-                self.shared.following.push(Following { id: self.id, leader, leader_epoch });
+                let lane = state.lane(leader_epoch);
+                self.shared.following.push(Following { id: self.id, leader, leader_epoch, lane });
             }
             Effect::StopFollowing => {
                 self.shared.following.push(Following {
                     id: self.id,
                     leader: BrokerId::NONE,
                     leader_epoch: LeaderEpoch::UNKNOWN,
+                    lane: Lane::Ordinary,
                 });
                 state.waiting.wake_fetches(wakes);
             }

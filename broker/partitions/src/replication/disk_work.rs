@@ -1,5 +1,5 @@
 //! What a follower has to do that waits for a disk: a sync, a new segment, a truncation. It runs beside the fetcher, so that only its own
-//! partition waits. All partitions of a leader share one fetcher, even if they belong to different users.
+//! partition waits. The partitions of a leader share a fetcher, even if they belong to different users.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tokio::task::JoinSet;
 
 use crate::partition::Partition;
-use crate::partition::follower::FollowError;
+use crate::partition::follower::{FollowError, Wait};
 use crate::shared::PartitionId;
 
 /// With more records than this waiting for the disks, the fetcher waits too.
@@ -26,12 +26,13 @@ pub(super) struct DiskWork {
 }
 
 impl DiskWork {
-    /// Changes a partition when it is its topic's turn, and then syncs it if `flush.messages=1` asks for that.
+    /// Changes a partition when it is its topic's turn. In a turn with the disk, it also syncs it if `flush.messages=1` asks for that.
     ///
     /// Nobody may fetch the partition until the work is done. Otherwise a late truncation could remove records that the leader counts on.
     pub(super) fn start(
         &mut self,
         partition: Arc<Partition>,
+        wait: Wait,
         held_bytes: usize,
         change: impl FnOnce(&Partition) -> Result<(), FollowError> + Send + 'static,
     ) {
@@ -40,9 +41,13 @@ impl DiskWork {
         debug_assert!(earlier.is_none(), "{id:?} was fetched while it waited for the disk");
         self.waiting_bytes += held_bytes;
         self.tasks.spawn(async move {
-            let work = log_dir.follower_turns.run(id.topic_id, move || {
+            let turns = match wait {
+                Wait::PageCache => &log_dir.follower_append_turns,
+                Wait::Disk => &log_dir.follower_turns,
+            };
+            let work = turns.run(id.topic_id, move || {
                 change(&partition)?;
-                if partition.flusher().must_sync() && !partition.flusher().sync() {
+                if wait == Wait::Disk && partition.flusher().must_sync() && !partition.flusher().sync() {
                     Err(FollowError::NotSynced)
                 } else {
                     Ok(())

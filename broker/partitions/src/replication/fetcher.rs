@@ -1,5 +1,5 @@
-//! Copies records from leaders on other brokers. Each of these brokers gets one task, with one connection and one
-//! incremental fetch session for all partitions that it leads.
+//! Copies records from leaders on other brokers. Each of these brokers gets one task for each [`Lane`] in use, with
+//! one connection and one incremental fetch session.
 //!
 //! The leader holds a fetch until a partition has new records. If something changes here in the meantime (a new
 //! partition, or one whose pause is over), the follower sends the next request of the session early, and the leader
@@ -16,7 +16,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_ids::{BrokerId, LeaderEpoch, Offset};
 use ottla_link::alarm::sleep_until;
-use ottla_link::control_runtime::aside_if_many;
+use ottla_link::control_runtime::{aside, aside_if_many};
 use ottla_link::log_limit::LogLimit;
 use ottla_replica::follower::EpochEnd;
 use ottla_wire::encode::Records;
@@ -28,11 +28,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::behind_store::{Answered, BehindStore};
 use super::disk_work::{DiskWork, Done};
+use super::lane::{Lane, NO_LARGE_BATCHES};
 use super::peer::{Peer, PeerError};
 use super::session::{FollowerSession, SessionRequest};
 use crate::manager::ReplicaManager;
 use crate::partition::Partition;
-use crate::partition::follower::{FetchPosition, FollowError};
+use crate::partition::follower::{FetchPosition, FollowError, Wait};
 use crate::shared::{PartitionId, WorkQueue};
 
 /// Version of Fetch that followers use: with topic ids, broker epochs, diverging epochs and log directories.
@@ -52,19 +53,23 @@ const THROTTLE_CHECK_MS: u64 = 1_000;
 /// Most requests in flight: one that waits at the leader, and one that changes its partitions.
 const IN_FLIGHT_MAX: usize = 2;
 
+/// The leader and the lane of a fetcher.
+type Source = (BrokerId, Lane);
+
 /// Starts, updates and stops the fetchers when partitions get or lose leaders. When cancelled, returns after all
 /// fetchers have ended.
 pub async fn run(manager: Arc<ReplicaManager>, stop: CancellationToken) {
-    let mut fetchers: HashMap<BrokerId, Running> = HashMap::new();
-    let mut leader_of: HashMap<PartitionId, BrokerId> = HashMap::new();
+    let mut fetchers: HashMap<Source, Running> = HashMap::new();
+    let mut source_of: HashMap<PartitionId, Source> = HashMap::new();
     loop {
         let changes = tokio::select! {
             () = stop.cancelled() => break,
             changes = manager.shared().following.take() => changes,
         };
         for (id, following) in changes {
-            if let Some(earlier) = leader_of.remove(&id)
-                && earlier != following.leader
+            let source = (following.leader, following.lane);
+            if let Some(earlier) = source_of.remove(&id)
+                && earlier != source
                 && let Some(fetcher) = fetchers.get(&earlier)
             {
                 fetcher.inbox.put(id, None);
@@ -72,10 +77,10 @@ pub async fn run(manager: Arc<ReplicaManager>, stop: CancellationToken) {
             if !following.leader.is_known() {
                 continue;
             }
-            leader_of.insert(id, following.leader);
-            let fetcher = fetchers.entry(following.leader).or_insert_with(|| {
-                Running::start(Arc::clone(&manager), following.leader, stop.child_token())
-            });
+            source_of.insert(id, source);
+            let fetcher = fetchers
+                .entry(source)
+                .or_insert_with(|| Running::start(Arc::clone(&manager), source, stop.child_token()));
             fetcher.inbox.put(id, Some(following.leader_epoch));
         }
     }
@@ -95,15 +100,17 @@ struct Running {
 }
 
 impl Running {
-    fn start(manager: Arc<ReplicaManager>, leader: BrokerId, stop: CancellationToken) -> Self {
+    fn start(manager: Arc<ReplicaManager>, (leader, lane): Source, stop: CancellationToken) -> Self {
         let inbox = Arc::new(WorkQueue::default());
         let fetcher = Fetcher {
             manager,
             leader,
+            lane,
             inbox: Arc::clone(&inbox),
             followed: HashMap::new(),
             session: FollowerSession::default(),
             paused: HashSet::new(),
+            leaving: HashMap::new(),
             disk_work: DiskWork::default(),
             behind_store: BehindStore::default(),
             failures: 0,
@@ -137,11 +144,14 @@ struct Followed {
 struct Fetcher {
     manager: Arc<ReplicaManager>,
     leader: BrokerId,
+    lane: Lane,
     inbox: Arc<WorkQueue<Option<LeaderEpoch>>>,
     followed: HashMap<PartitionId, Followed>,
     session: FollowerSession,
     /// Contains all partitions that have a `paused_until`.
     paused: HashSet<PartitionId>,
+    /// Partitions on their way to the lane for large batches, each with the last request that asked for it.
+    leaving: HashMap<PartitionId, u64>,
     disk_work: DiskWork,
     behind_store: BehindStore,
     /// Failures of the connection in a row.
@@ -203,6 +213,9 @@ impl Fetcher {
             }
             let changes = self.inbox.take_now();
             self.change(changes);
+            if self.hand_over() {
+                continue;
+            }
             while let Some(done) = self.disk_work.next_now() {
                 self.disk_work_done(done);
             }
@@ -282,7 +295,10 @@ impl Fetcher {
     fn change(&mut self, changes: HashMap<PartitionId, Option<LeaderEpoch>>) {
         for (id, leader_epoch) in changes {
             self.behind_store.forget(id);
-            let found = leader_epoch.and_then(|epoch| Some((epoch, self.manager.by_id(id)?)));
+            self.leaving.remove(&id);
+            let found = leader_epoch
+                .and_then(|epoch| Some((epoch, self.manager.by_id(id)?)))
+                .filter(|(epoch, partition)| partition.as_follower(*epoch).lane() == self.lane);
             let Some((leader_epoch, partition)) = found else {
                 self.followed.remove(&id);
                 self.session.drop(id);
@@ -300,6 +316,18 @@ impl Fetcher {
             self.followed.insert(id, followed);
             self.go_on(id);
         }
+    }
+
+    /// Gives up the leaving partitions that no request in flight asks for, and says whether there were any. Such a request could
+    /// tell the leader an old end of the log after the other lane has told it the new one.
+    fn hand_over(&mut self) -> bool {
+        let count = self.leaving.len();
+        for (id, _) in self.leaving.extract_if(|_, request| self.session.is_over(*request)) {
+            if let Some(Followed { partition, leader_epoch, .. }) = self.followed.remove(&id) {
+                partition.as_follower(leader_epoch).move_to_large_batches(self.leader);
+            }
+        }
+        self.leaving.len() < count
     }
 
     /// Adds partitions whose pause is over; returns when the next pause ends.
@@ -335,13 +363,14 @@ impl Fetcher {
     fn on_disk(
         &mut self,
         id: PartitionId,
+        wait: Wait,
         held_bytes: usize,
         change: impl FnOnce(&Partition) -> Result<(), FollowError> + Send + 'static,
     ) {
         let Some(followed) = self.followed.get_mut(&id) else { return };
         followed.owns_disk_work = true;
         self.session.drop(id);
-        self.disk_work.start(Arc::clone(&followed.partition), held_bytes, change);
+        self.disk_work.start(Arc::clone(&followed.partition), wait, held_bytes, change);
     }
 
     fn disk_work_done(&mut self, (id, result): Done) {
@@ -361,7 +390,7 @@ impl Fetcher {
     fn want(&mut self, id: PartitionId, position: FetchPosition) {
         let Some(followed) = self.followed.get_mut(&id) else { return };
         if followed.partition.flusher().must_sync() {
-            return self.on_disk(id, 0, |_| Ok(()));
+            return self.on_disk(id, Wait::Disk, 0, |_| Ok(()));
         }
         // In-sync replicas are not throttled (KIP-73).
         if followed.throttled_below.take().is_some_and(|high_watermark| position.offset < high_watermark)
@@ -440,6 +469,9 @@ impl Fetcher {
             session_epoch,
             ..FetchRequest::default()
         };
+        if self.lane == Lane::Ordinary {
+            request.rack_id = NO_LARGE_BATCHES.into();
+        }
         request.replica_state.replica_id = options.broker_id.0;
         request.replica_state.replica_epoch = shared.grant.broker_epoch();
         // Sort by topic: consecutive partitions of a topic share its entry.
@@ -482,14 +514,19 @@ impl Fetcher {
         let count = response.responses.iter().map(|topic| topic.partitions.len()).sum();
         let append_ms_max = self.manager.shared().options.fetcher_append_ms_max;
         let append_until = Instant::now() + Duration::from_millis(append_ms_max);
-        aside_if_many(count, || {
+        let lane = self.lane;
+        let apply = || {
             for topic in response.responses {
                 for answer in topic.partitions {
                     let id = PartitionId { topic_id: topic.topic_id, index: answer.partition_index };
                     self.answered_partition(id, answer, append_until);
                 }
             }
-        });
+        };
+        match lane {
+            Lane::Ordinary => aside_if_many(count, apply),
+            Lane::LargeBatches => aside(apply),
+        }
         if self.disk_work.len() > waiting_before {
             let deadline = Instant::now() + DISK_PATIENCE;
             while !self.disk_work.is_empty()
@@ -532,7 +569,7 @@ impl Fetcher {
         for (id, answer) in answers {
             match answer {
                 // `BehindStore` limits these answers. If their bytes counted here, they could make the whole fetcher wait.
-                Ok((question, answer)) => self.on_disk(id, 0, move |partition| {
+                Ok((question, answer)) => self.on_disk(id, Wait::Disk, 0, move |partition| {
                     partition.as_tier_follower().start_behind_store(&question, answer).map(drop)
                 }),
                 Err(why) => self.went_on(id, Err(FollowError::Refused(why))),
@@ -557,16 +594,20 @@ impl Fetcher {
                     epoch: LeaderEpoch(answer.diverging_epoch.epoch),
                     end_offset: Offset(answer.diverging_epoch.end_offset),
                 };
-                self.on_disk(id, 0, move |partition| {
+                self.on_disk(id, Wait::Disk, 0, move |partition| {
                     partition.as_follower(epoch).truncate_to_leader(diverging).map(drop)
                 });
             }
             ErrorCode::None => self.append(id, answer, append_until),
             ErrorCode::OffsetOutOfRange => {
                 let leader_start = answer.log_start_offset.max(0);
-                self.on_disk(id, 0, move |partition| {
+                self.on_disk(id, Wait::Disk, 0, move |partition| {
                     partition.as_follower(epoch).start_over(Offset(leader_start)).map(drop)
                 });
+            }
+            ErrorCode::MessageTooLarge if self.lane == Lane::Ordinary => {
+                self.session.drop(id);
+                self.leaving.insert(id, self.session.last_sent());
             }
             ErrorCode::OffsetMovedToTieredStorage => {
                 self.session.drop(id);
@@ -598,11 +639,12 @@ impl Fetcher {
             followed.throttled_below = Some(Offset(high_watermark));
         }
         // This comes first, because it also decides whether the append begins a new segment.
-        let needs_disk = followed.partition.as_follower(epoch).needs_disk(&records, Offset(log_start_offset));
-        if needs_disk || (!records.is_empty() && Instant::now() >= append_until) {
+        let wait = followed.partition.as_follower(epoch).waits_for(&records, Offset(log_start_offset));
+        let is_out_of_time = || !records.is_empty() && Instant::now() >= append_until;
+        if let Some(wait) = wait.or_else(|| is_out_of_time().then_some(Wait::PageCache)) {
             // A copy, because a slice would keep the whole response in memory.
             let records = Bytes::copy_from_slice(&records);
-            return self.on_disk(id, records.len(), move |partition| {
+            return self.on_disk(id, wait, records.len(), move |partition| {
                 partition
                     .as_follower(epoch)
                     .append(&records, Offset(high_watermark), Offset(log_start_offset))

@@ -4,7 +4,8 @@
 //! | module | contents |
 //! |---|---|
 //! | [`peer`] | a Kafka client connection to another broker |
-//! | [`fetcher`] | one task for each broker: one connection and one fetch session for all partitions that it leads |
+//! | [`fetcher`] | one task for each broker and lane, with one connection and one fetch session |
+//! | [`lane`] | keeps partitions with large batches off the connection of the others |
 //! | `session` | the follower's side of the fetch session: what to request next, and what to drop |
 //! | `disk_work` | a follower's syncs, new segments and truncations, which the fetcher does not wait for |
 //! | `behind_store` | asks the leader where to start if a follower's next records are only in tiered storage |
@@ -20,6 +21,7 @@ pub mod directory_updates;
 mod disk_work;
 pub mod fetcher;
 pub mod isr_updates;
+pub mod lane;
 pub mod log_reports;
 pub mod peer;
 pub mod predecessors;

@@ -59,6 +59,16 @@ impl FollowerSession {
         })
     }
 
+    /// The number of the last request that was sent.
+    pub(crate) fn last_sent(&self) -> u64 {
+        self.sent
+    }
+
+    /// Whether the request with this number is answered, or its connection has ended.
+    pub(crate) fn is_over(&self, request: u64) -> bool {
+        request <= self.answered
+    }
+
     /// Whether anything is fetched.
     pub(crate) fn is_empty(&self) -> bool {
         self.wanted.is_empty()

@@ -30,17 +30,22 @@ use tokio::sync::RwLock;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use super::lane::Lane;
 use crate::tier::follower::STARTS_MAX;
 use crate::{
     AckState, FetchRequest as Fetch, FetchSessions, FetchingReplica, Isolation, Partition, PartitionId,
     ReplicaManager, ReplicaOptions, Waiter,
 };
 
+const LARGE_BYTES: usize = 1_000;
+
 struct Broker {
     manager: Arc<ReplicaManager>,
     sessions: Arc<FetchSessions>,
     /// Makes the server say that deleted records are in tiered storage.
     starts: Option<Starts>,
+    /// Answers with more than [`LARGE_BYTES`] of records wait while a test holds this.
+    large_answers: RwLock<()>,
     _dir: tempfile::TempDir,
 }
 
@@ -77,7 +82,13 @@ impl Broker {
         options.slow_append_ms_min = u64::MAX;
         change(&mut options);
         let manager = ReplicaManager::open(options, Arc::new(properties), grant).unwrap();
-        Self { manager, sessions: Arc::new(FetchSessions::new(100)), starts: None, _dir: dir }
+        Self {
+            manager,
+            sessions: Arc::new(FetchSessions::new(100)),
+            starts: None,
+            large_answers: RwLock::default(),
+            _dir: dir,
+        }
     }
 
     fn partition(&self, index: i32) -> Arc<Partition> {
@@ -85,7 +96,7 @@ impl Broker {
     }
 }
 
-fn batch(value: &'static str) -> Bytes {
+fn batch(value: &str) -> Bytes {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.add(Clock::wall_ms(), None, Some(value.as_bytes()), &[]).unwrap();
     builder.finish().unwrap()
@@ -172,7 +183,7 @@ async fn fetch(broker: &Broker, request: FetchRequest) -> FetchResponse {
             broker_epoch: BrokerEpoch(request.replica_state.replica_epoch),
         }),
         allow_follower: false,
-        rack: String::new(),
+        rack: request.rack_id.to_string(),
         listener: String::new(),
         owner: Arc::new(Principal::anonymous()),
         reader: Default::default(),
@@ -203,6 +214,11 @@ async fn fetch(broker: &Broker, request: FetchRequest) -> FetchResponse {
         asked.forgotten.extend(topic.partitions.iter().map(|&index| key(topic.topic_id, index)));
     }
     let answer = broker.sessions.fetch(&broker.manager, asked).await;
+    let mut slices = answer.partitions.iter().filter_map(|(_, result)| result.slice.as_ref());
+    let is_large = slices.any(|slice| slice.length > LARGE_BYTES);
+    if is_large {
+        drop(broker.large_answers.read().await);
+    }
     let mut response = FetchResponse {
         error_code: answer.error.code(),
         session_id: answer.session_id,
@@ -336,6 +352,40 @@ async fn a_follower_that_waits_for_its_disk_goes_on_with_other_partitions() {
     stop.cancel();
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_batch_on_its_way_holds_up_only_its_own_partition() {
+    let limit = i32::try_from(LARGE_BYTES).unwrap();
+    let follower = Broker::with(2, |options| options.replica_fetch_response_bytes_max = limit);
+    let (one, two, port, stop) = pair_with(2, follower).await;
+    let append = |index, value: &str| {
+        one.partition(index).as_leader().append(batch(value), -1, Clock::wall_ms()).unwrap()
+    };
+    // Each leader epoch begins in the ordinary lane.
+    for epoch in 0..2 {
+        let next = image(port, 2, 1, (epoch, epoch), &[1, 2]);
+        one.manager.apply_image(&next, None);
+        two.manager.apply_image(&next, None);
+        let lane = |index| two.partition(index).as_follower(LeaderEpoch(epoch)).lane();
+        assert_eq!(lane(0), Lane::Ordinary);
+        let slow_network = one.large_answers.write().await;
+        let large = append(0, &"x".repeat(LARGE_BYTES));
+        for _ in 0..3 {
+            let small = append(1, "value");
+            eventually("the small batch", || {
+                one.partition(1).as_leader().ack_result(&small) == AckState::Done
+            })
+            .await;
+        }
+        assert_eq!(one.partition(0).as_leader().ack_result(&large), AckState::Pending);
+        drop(slow_network);
+        let after = append(0, "value");
+        eventually("the large batch", || one.partition(0).as_leader().ack_result(&after) == AckState::Done)
+            .await;
+        assert_eq!((lane(0), lane(1)), (Lane::LargeBatches, Lane::Ordinary));
+    }
+    stop.cancel();
+}
+
 /// A new broker can have thousands of partitions whose first records are only in tiered storage.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_that_starts_behind_the_store_goes_on_with_other_partitions() {
@@ -408,13 +458,15 @@ async fn a_follower_that_starts_behind_the_store_goes_on_with_other_partitions()
     stop.cancel();
 }
 
-/// The follower `two` appends a new record only when it gets a turn with its disk.
+/// The follower `two` appends a new record only when it gets a turn, but it does not wait behind syncs.
 async fn assert_append_needs_a_turn(one: &Broker, two: &Broker) {
-    let disk = two.partition(0).log_dir().follower_turns.take_all().await;
+    let log_dir = two.partition(0).log_dir();
+    let (_syncs, appends) =
+        (log_dir.follower_turns.take_all().await, log_dir.follower_append_turns.take_all().await);
     let appended = one.partition(0).as_leader().append(batch("value"), -1, Clock::wall_ms()).unwrap();
     tokio::time::sleep(Duration::from_millis(200)).await;
     assert_eq!(two.partition(0).view().log_end_offset, Offset(0));
-    drop(disk);
+    drop(appends);
     eventually("the append", || one.partition(0).as_leader().ack_result(&appended) == AckState::Done).await;
 }
 
@@ -438,7 +490,16 @@ async fn a_fetcher_leaves_the_appends_to_a_slow_directory_to_other_threads() {
 /// I25.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_that_flushes_every_record_reports_only_what_is_on_its_disk() {
-    let follower = Broker::with_properties(2, &[("log.flush.interval.messages", "1")], |_| ());
+    // The fetcher appends the record itself, or leaves that to another thread.
+    for append_ms_max in [60_000, 0] {
+        assert_only_synced_records_are_reported(append_ms_max).await;
+    }
+}
+
+async fn assert_only_synced_records_are_reported(append_ms_max: u64) {
+    let properties = [("log.flush.interval.messages", "1")];
+    let follower =
+        Broker::with_properties(2, &properties, |options| options.fetcher_append_ms_max = append_ms_max);
     let (one, two, _, stop) = pair_with(1, follower).await;
     let log_dir = two.partition(0).log_dir();
     let disk = log_dir.follower_turns.take_all().await;

@@ -28,6 +28,7 @@ use self::coordinator_loads::{LoadReport, Loads};
 use self::rolls::EarlyRolls;
 use self::unreachable::Unreachable;
 use crate::options::ReplicaOptions;
+use crate::replication::lane::Lane;
 use crate::throttles::Throttles;
 
 /// A partition by its topic's id.
@@ -61,6 +62,8 @@ pub struct Following {
     pub leader: BrokerId,
     /// The epoch to fetch under.
     pub leader_epoch: LeaderEpoch,
+    /// The connection to fetch on.
+    pub lane: Lane,
 }
 
 /// Work of partitions for one background task: at most one item a partition, the latest; one wake-up for many.

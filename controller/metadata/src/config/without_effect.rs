@@ -7,7 +7,7 @@ const WITHOUT_EFFECT: &[(&[&str], &str)] = &[
         &["background.threads", "num.io.threads", "num.network.threads"],
         "Ottla uses as many threads as the machine has processors",
     ),
-    (&["num.replica.fetchers"], "one connection to each broker fetches all partitions that it leads"),
+    (&["num.replica.fetchers"], "each leader gets one connection, and a second one for large batches"),
     (&["log.preallocate", "preallocate"], "segment files grow as records are written"),
     (
         &["add.partitions.to.txn.retry.backoff.max.ms", "add.partitions.to.txn.retry.backoff.ms"],
