@@ -3,7 +3,8 @@
 //! Requests overlap. While one waits (a write for its replicas, a read for new records), the connection already reads
 //! the next. A request changes its partitions as soon as it is dispatched, so each partition sees the requests in the
 //! order in which the client sent them. Some requests take time to have an effect that later requests may need. These
-//! are `Exclusive`: the connection dispatches nothing else until they are done.
+//! are `Exclusive`: the connection dispatches nothing else until they are done. Requests that only read wait for all
+//! earlier ones; see [`super::overlap`].
 
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
@@ -37,6 +38,7 @@ use super::frame_reader::{FrameError, FrameReader};
 use super::in_flight::{Arrived, Asked, InFlight, is_steady};
 use super::large_requests::{is_large, is_of, large_turn};
 use super::late_requests::LateRequests;
+use super::overlap::may_overlap;
 use super::pace::{Pace, Place, TURN_MAX, is_share_state};
 use super::request_clock::RequestClock;
 use super::stream::{Stream, WriteSide};
@@ -613,6 +615,10 @@ impl Connection {
                 if api.is_some_and(is_share_state) && !self.client.is_broker && self.authentication.is_done()
                 {
                     self.client.is_broker = (self.context.may_replicate)(&self.client);
+                }
+                if !self.waiting.is_empty() && !self.client.is_broker && !api.is_some_and(may_overlap) {
+                    self.exclusive = true;
+                    break;
                 }
                 if !any
                     && matches!(self.turn, Turn::Free)

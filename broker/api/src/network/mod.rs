@@ -13,6 +13,7 @@ mod large_requests;
 mod late_requests;
 mod limits;
 mod listener;
+mod overlap;
 mod pace;
 mod request_clock;
 mod stream;

@@ -564,7 +564,7 @@ async fn waiting_requests_of_one_client_share_a_limit_whatever_connection_they_u
 async fn answers_that_are_built_late_count_before_the_next_one_is_built() {
     const ANSWER_BYTES: usize = 14 << 20;
     const REQUESTS: usize = 50;
-    const FETCH: [u8; 18] = [0, 0, 0, 14, 0, 1, 0, 0, 0, 0, 0, 1, 0xff, 0xff, 0, 0, 0, 0];
+    const HEARTBEAT: u8 = 12;
     for opens_at in [1, REQUESTS] {
         let memory: &'static Memory = Box::leak(Box::default());
         memory.set_max(ANSWER_BYTES);
@@ -587,7 +587,7 @@ async fn answers_that_are_built_late_count_before_the_next_one_is_built() {
         let server =
             Server::with_memory(SecurityProtocol::Plaintext, &properties(&[]), handler, memory).await;
         let mut stream = tokio::net::TcpStream::connect(server.address).await.unwrap();
-        stream.write_all(&FETCH.repeat(REQUESTS)).await.unwrap();
+        stream.write_all(&empty_request(HEARTBEAT).repeat(REQUESTS)).await.unwrap();
         // The first bytes, or the end of the connection.
         _ = stream.read_u8().await;
         assert!((1..=4).contains(&built.load(Ordering::Relaxed)), "{built:?} with {opens_at}");
@@ -595,13 +595,44 @@ async fn answers_that_are_built_late_count_before_the_next_one_is_built() {
 }
 
 #[tokio::test]
+async fn a_request_that_reads_sees_what_the_one_before_it_has_waited_for() {
+    use ottla_wire::api::ApiKey::*;
+    let reads = [ListOffsets, Metadata, Fetch, OffsetFetch, OffsetForLeaderEpoch, DescribeGroups];
+    let writes = [Produce, OffsetCommit, Heartbeat];
+    for (api, expected) in reads.map(|api| (api, 1)).into_iter().chain(writes.map(|api| (api, 0))) {
+        let (state, requests) = (Arc::new(AtomicUsize::new(0)), AtomicUsize::new(0));
+        let handler: Handler = Arc::new(move |_: &mut Client, _| {
+            let state = Arc::clone(&state);
+            let told = |state: &AtomicUsize| {
+                let mut encoder = Encoder::new();
+                encoder.i8(state.load(Ordering::Relaxed).try_into().unwrap());
+                encoder.finish().into()
+            };
+            if requests.fetch_add(1, Ordering::Relaxed) > 0 {
+                return Answer::Ready(told(&state));
+            }
+            Answer::Waiting(Box::pin(async move {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                state.store(1, Ordering::Relaxed);
+                told(&state)
+            }))
+        });
+        let server = Server::start(SecurityProtocol::Plaintext, &properties(&[]), handler).await;
+        let mut stream = TcpStream::connect(server.address).await.unwrap();
+        let both = [Fetch, api].map(|api| empty_request(api.code().try_into().unwrap()));
+        stream.write_all(&both.concat()).await.unwrap();
+        assert_eq!(stream.read_u16().await.unwrap().to_be_bytes(), [1, expected], "{api:?}");
+    }
+}
+
+#[tokio::test]
 async fn an_answer_does_not_send_a_large_request_to_the_back_of_its_queue() {
-    const METADATA: u8 = 3;
+    const JOIN_GROUP: u8 = 11;
     const WAITING: u16 = 14;
     const FIRST: u16 = 33_000;
     const SECOND: u16 = 33_001;
     let request = |length: u16| {
-        let mut frame = [&u32::from(length).to_be_bytes()[..], &[0, METADATA]].concat();
+        let mut frame = [&u32::from(length).to_be_bytes()[..], &[0, JOIN_GROUP]].concat();
         frame.resize(4 + usize::from(length), 0);
         frame
     };
