@@ -184,10 +184,8 @@ pub fn parse_message(message: &[u8]) -> Result<(&str, &str), AuthenticationError
     Ok((token, authorization))
 }
 
-/// What a refused client is told first.
-pub fn error_message() -> &'static [u8] {
-    br#"{"status":"invalid_token"}"#
-}
+/// What a refused client is told (RFC 7628, section 3.2.2).
+pub const REFUSAL: &str = r#"{"status":"invalid_token"}"#;
 
 #[cfg(test)]
 mod tests {

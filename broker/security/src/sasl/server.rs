@@ -258,11 +258,12 @@ impl Authenticator {
                 Err(TokenError::Message(error)) => return Err(error),
                 Err(TokenError::Token(reason)) => {
                     tracing::debug!(%reason, "refused a token");
-                    let told = Bytes::from_static(oauthbearer::error_message());
+                    let told = Bytes::from_static(oauthbearer::REFUSAL.as_bytes());
                     return Ok(Progress::Challenge(Exchange::TokenRefused, told));
                 }
             },
-            Exchange::TokenRefused => return Err(AuthenticationError::credentials(mechanism)),
+            // Like Kafka, repeat the challenge: some clients show only this text.
+            Exchange::TokenRefused => return Err(AuthenticationError::new(oauthbearer::REFUSAL)),
         };
         match &self.before {
             Some(before) if before.principal != identity.principal => Err(AuthenticationError::new(format!(

@@ -287,8 +287,10 @@ fn a_refused_token_is_told_in_two_steps() {
     continued(server.step(handshake("OAUTHBEARER", 1), NOW_MS));
     let answer = continued(server.step(token(b"n,,\x01auth=Bearer a.b.c\x01\x01", 2), NOW_MS));
     let answer: SaslAuthenticateResponse = body(ApiKey::SaslAuthenticate, 2, answer);
-    assert_eq!(answer.auth_bytes, oauthbearer::error_message());
-    assert!(refused(server.step(token(ABORT, 2), NOW_MS)).is_some());
+    assert_eq!(answer.auth_bytes, oauthbearer::REFUSAL);
+    let answer = refused(server.step(token(ABORT, 2), NOW_MS)).unwrap();
+    let answer: SaslAuthenticateResponse = body(ApiKey::SaslAuthenticate, 2, answer);
+    assert_eq!(answer.error_message.as_deref(), Some(r#"{"status":"invalid_token"}"#));
 }
 
 #[test]
