@@ -244,14 +244,14 @@ fn two_members_share_a_partition_and_what_one_leaves_goes_to_the_other() {
     assert_eq!(a.say(0, 1, ACCEPT).unwrap(), 0);
     assert_eq!(a.say(2, 3, RELEASE).unwrap(), 0);
     assert_eq!(b.acquire().unwrap().first(), Some(&(2, 3, 2)), "released: delivered again");
-    // The connection breaks: what a had and did not process was never delivered.
+    // The connection breaks: what a had comes back, and that delivery counts.
     drop(a);
     let left = eventually(PATIENCE, "what a had is given to b", || {
         let acquired = b.acquire()?;
         Ok(acquired.iter().any(|part| (part.0, part.1) == (4, 6)).then_some(acquired))
     })
     .unwrap();
-    assert!(left.contains(&(4, 6, 1)), "{left:?}");
+    assert!(left.contains(&(4, 6, 2)), "{left:?}");
     // Locks run out; a session that has gone wrong is told so.
     let again = eventually(PATIENCE, "locks run out", || {
         let acquired = b.acquire()?;

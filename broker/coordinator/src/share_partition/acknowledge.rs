@@ -167,21 +167,22 @@ impl SharePartition {
         self.first_expiry_ms
     }
 
-    /// A member's session is over: what it has is available again. It did not come to process it, so this delivery does
-    /// not count. Says whether it had anything.
+    /// A member's session is over, and so are its locks. Returns whether it had any.
+    ///
+    /// As in Kafka 4.4, the delivery counts. Otherwise a record that crashes each consumer would be delivered for ever.
     pub fn release_member(&mut self, member: &str) -> bool {
+        let limits = self.limits;
         let mut is_changed = false;
         for range in self.ranges.values_mut().filter(|range| range.becomes.is_none()) {
             if range.lock.as_ref().is_some_and(|lock| *lock.member == *member) {
-                range.state = RecordState::Available;
-                range.count = (range.count - 1).max(0);
+                range.state = given_back(range, limits);
                 range.lock = None;
                 range.saved = Saved::Open;
                 is_changed = true;
             }
         }
         if is_changed {
-            self.coalesce();
+            self.advance();
         }
         is_changed
     }

@@ -214,11 +214,22 @@ fn locks_are_limited_and_what_came_back_goes_first() {
     assert_eq!(acquire(&mut partition, 0, "b", &[(10, 19)]), []);
     partition.release_member("a");
     assert!(partition.may_acquire());
-    assert_eq!(acquire(&mut partition, 0, "b", &[(0, 9), (10, 19)]), [(0, 9, 1)]);
+    assert_eq!(acquire(&mut partition, 0, "b", &[(0, 9), (10, 19)]), [(0, 9, 2)]);
 }
 
 #[test]
-fn a_session_that_ends_gives_back_without_counting() {
+fn a_record_that_ends_each_session_is_given_up() {
+    let mut partition = partition();
+    for count in 1..=LIMITS.delivery_count {
+        assert_eq!(acquire(&mut partition, 0, "a", &[(0, 0)]), [(0, 0, count)]);
+        partition.release_member("a");
+        save(&mut partition);
+    }
+    assert_eq!(partition.start_offset(), 1);
+}
+
+#[test]
+fn a_session_that_ends_gives_back_what_it_has_not_acknowledged() {
     let mut partition = partition();
     acquire(&mut partition, 0, "a", &[(0, 1)]);
     acquire(&mut partition, 0, "b", &[(2, 2)]);
@@ -226,8 +237,8 @@ fn a_session_that_ends_gives_back_without_counting() {
     assert!(partition.release_member("a"));
     assert!(!partition.release_member("a"));
     let write = save(&mut partition);
-    assert_eq!((write.start_offset, write.batches), (1, vec![batch(1, 1, RecordState::Available, 0)]));
-    assert_eq!(acquire(&mut partition, 0, "c", &[(1, 2)]), [(1, 1, 1)]);
+    assert_eq!((write.start_offset, write.batches), (1, vec![batch(1, 1, RecordState::Available, 1)]));
+    assert_eq!(acquire(&mut partition, 0, "c", &[(1, 2)]), [(1, 1, 2)]);
 }
 
 #[test]
