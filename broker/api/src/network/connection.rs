@@ -3,8 +3,8 @@
 //! Requests overlap. While one waits (a write for its replicas, a read for new records), the connection already reads
 //! the next. A request changes its partitions as soon as it is dispatched, so each partition sees the requests in the
 //! order in which the client sent them. Some requests take time to have an effect that later requests may need. These
-//! are `Exclusive`: the connection dispatches nothing else until they are done. Requests that only read wait for all
-//! earlier ones; see [`super::overlap`].
+//! are `Exclusive`: the connection dispatches nothing else until they are done. Only some requests can begin early at
+//! all; see [`super::overlap`].
 
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
@@ -580,7 +580,15 @@ impl Connection {
                 self.waiting.push_back(InFlight::Later(future, asked, Arc::clone(&self.recipient), parked));
             }
             Answer::None => {}
-            Answer::Close(reason) => return Err(Ending::Refused(reason)),
+            Answer::Close(reason) if self.waiting.is_empty() && self.outbox.is_empty() => {
+                return Err(Ending::Refused(reason));
+            }
+            // The earlier requests have had their effect. Without their answers, the client would repeat them.
+            Answer::Close(reason) => {
+                let last = Response { close: Some(reason), ..Response::default() };
+                self.take(Answer::Ready(last), asked)?;
+                self.exclusive = true;
+            }
         }
         Ok(())
     }

@@ -4,16 +4,17 @@
 //! consumer sends ListOffsets behind a waiting Fetch, and keeps the end offset that comes last. If we looked it up at once, it would be
 //! older than the fetched records, and the consumer's lag would be negative.
 //!
-//! So a request that reads waits for the earlier ones. Its answer would have to wait for theirs anyway.
+//! So most requests wait for the earlier ones. Their answers would have to wait anyway.
 
 use ottla_wire::api::ApiKey;
 
-use super::late_requests::is_change;
-
-/// Like the requests of [`is_change`], these are sent for their effect. Producers need the overlap for their throughput, and members of
-/// a group must not miss a deadline behind a slow commit.
-const OF_PRODUCERS_AND_MEMBERS: [ApiKey; 10] = [
+/// Producers, commits and transaction coordinators need the overlap for their throughput, and members of a group must not miss a deadline
+/// behind a slow commit.
+const OVERLAPPING: [ApiKey; 13] = [
     ApiKey::Produce,
+    ApiKey::AddPartitionsToTxn,
+    ApiKey::WriteTxnMarkers,
+    ApiKey::OffsetCommit,
     ApiKey::JoinGroup,
     ApiKey::SyncGroup,
     ApiKey::Heartbeat,
@@ -27,5 +28,5 @@ const OF_PRODUCERS_AND_MEMBERS: [ApiKey; 10] = [
 
 /// Whether a client's request can begin early. All requests of a broker can: a follower ends its waiting Fetch with the next one.
 pub(super) fn may_overlap(api: i16) -> bool {
-    OF_PRODUCERS_AND_MEMBERS.iter().any(|key| key.code() == api) || is_change(api)
+    OVERLAPPING.iter().any(|key| key.code() == api)
 }

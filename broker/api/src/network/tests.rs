@@ -597,7 +597,8 @@ async fn answers_that_are_built_late_count_before_the_next_one_is_built() {
 #[tokio::test]
 async fn a_request_that_reads_sees_what_the_one_before_it_has_waited_for() {
     use ottla_wire::api::ApiKey::*;
-    let reads = [ListOffsets, Metadata, Fetch, OffsetFetch, OffsetForLeaderEpoch, DescribeGroups];
+    let reads =
+        [ListOffsets, Metadata, Fetch, OffsetFetch, OffsetForLeaderEpoch, DescribeGroups, DeleteRecords];
     let writes = [Produce, OffsetCommit, Heartbeat];
     for (api, expected) in reads.map(|api| (api, 1)).into_iter().chain(writes.map(|api| (api, 0))) {
         let (state, requests) = (Arc::new(AtomicUsize::new(0)), AtomicUsize::new(0));
@@ -622,6 +623,33 @@ async fn a_request_that_reads_sees_what_the_one_before_it_has_waited_for() {
         let both = [Fetch, api].map(|api| empty_request(api.code().try_into().unwrap()));
         stream.write_all(&both.concat()).await.unwrap();
         assert_eq!(stream.read_u16().await.unwrap().to_be_bytes(), [1, expected], "{api:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_request_that_ends_its_connection_comes_after_the_earlier_answers() {
+    const PRODUCE: u8 = 0;
+    for is_waiting in [false, true] {
+        let requests = Arc::new(AtomicUsize::new(0));
+        let counted = Arc::clone(&requests);
+        let handler: Handler = Arc::new(move |_: &mut Client, _| {
+            let mut encoder = Encoder::new();
+            encoder.i8(1);
+            match counted.fetch_add(1, Ordering::Relaxed) {
+                0 if is_waiting => Answer::Waiting(Box::pin(async move {
+                    tokio::time::sleep(Duration::from_millis(50)).await;
+                    encoder.finish().into()
+                })),
+                0 => Answer::Ready(encoder.finish().into()),
+                _ => Answer::Close("refused".to_owned()),
+            }
+        });
+        let server = Server::start(SecurityProtocol::Plaintext, &properties(&[]), handler).await;
+        let mut stream = TcpStream::connect(server.address).await.unwrap();
+        stream.write_all(&empty_request(PRODUCE).repeat(3)).await.unwrap();
+        let mut answers = Vec::new();
+        tokio::time::timeout(PATIENCE, stream.read_to_end(&mut answers)).await.unwrap().unwrap();
+        assert_eq!((answers, requests.load(Ordering::Relaxed)), (vec![1], 2), "{is_waiting}");
     }
 }
 
