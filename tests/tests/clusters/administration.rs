@@ -121,6 +121,40 @@ fn a_partition_moves_and_leadership_follows_on_request() {
     assert_eq!(configs, serde_json::json!({}), "--cancel lifts the throttle too");
 }
 
+#[test]
+fn a_throttle_stays_until_the_last_move_of_its_topic_ends() {
+    let mut cluster = Cluster::start(3, &[]).unwrap();
+    cluster.create_topic("t", 2, 1, &[]).unwrap();
+    run(&cluster, &["partition", "move", "t", "--to", "1", "--watch"]);
+    // A move to this broker cannot end.
+    cluster.node(3).unwrap().stop().unwrap();
+    run(&cluster, &["partition", "move", "t:0", "--to", "1,3"]);
+    run(&cluster, &["partition", "move", "t:1", "--to", "2", "--throttle", "10MB", "--watch"]);
+    let configs = || json(&cluster, &["topic", "describe", "t"])["topics"][0]["configs"].clone();
+    assert_ne!(configs(), serde_json::json!({}));
+    run(&cluster, &["partition", "move", "t:0", "--cancel"]);
+    assert_eq!(configs(), serde_json::json!({}));
+}
+
+#[test]
+fn a_follower_catches_up_at_once_when_its_topic_is_no_longer_throttled() {
+    const LIST: &str = "follower.replication.throttled.replicas";
+    let cluster = Cluster::start(3, &[("replica.fetch.max.bytes", "1000")]).unwrap();
+    cluster.create_topic("t", 1, 1, &[]).unwrap();
+    run(&cluster, &["partition", "move", "t", "--to", "1", "--watch"]);
+    for prefix in ["a", "b", "c"] {
+        produce(&cluster, prefix);
+    }
+    run(&cluster, &["config", "set", "--broker", "2", "follower.replication.throttled.rate=1"]);
+    run(&cluster, &["topic", "alter", "t", "--set", &format!("{LIST}=*")]);
+    run(&cluster, &["partition", "move", "t", "--to", "2"]);
+    std::thread::sleep(Duration::from_secs(1));
+    assert_eq!(holders(&cluster), [1, 2]);
+    run(&cluster, &["topic", "alter", "t", "--unset", LIST]);
+    eventually(Duration::from_secs(30), "the move ends", || Ok((holders(&cluster) == [2]).then_some(())))
+        .unwrap();
+}
+
 /// Features go down and up, and not where they cannot.
 #[test]
 fn features_change_by_command() {

@@ -339,7 +339,10 @@ impl Fetcher {
         self.paused.retain(|id| {
             let Some(followed) = self.followed.get_mut(id) else { return false };
             if followed.paused_until.is_some_and(|until| until <= now) {
-                followed.paused_until = throttled_until.filter(|_| followed.is_throttled);
+                // The topic's throttle may have been removed meanwhile.
+                followed.paused_until = throttled_until.filter(|_| {
+                    followed.is_throttled && followed.partition.rules().is_throttled_as_follower(id.index)
+                });
                 followed.is_throttled = followed.paused_until.is_some();
                 ended.extend(followed.paused_until.is_none().then_some(*id));
             }
