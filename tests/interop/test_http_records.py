@@ -12,7 +12,7 @@ import uuid
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
-from confluent_kafka.admin import AclBinding, AclOperation, AclPermissionType, ResourcePatternType, ResourceType
+from confluent_kafka.admin import AclBinding, AclOperation, AclPermissionType, NewTopic, ResourcePatternType, ResourceType
 
 import servers
 from conftest import _await_cluster, _cluster
@@ -215,6 +215,21 @@ def test_auto_commit_leaves_the_last_records_of_a_vanished_client_to_the_next(cl
     assert client.read(path, 4) == [1, 2, 3, 4]
     client.ok("DELETE", path)
     assert committed(cluster, topic, topic) == 5
+
+
+def test_a_seek_does_not_count_for_a_later_topic_of_the_same_name(cluster):
+    topic, client, admin = cluster.topic(), Http(cluster), cluster.admin()
+    client.produce(topic, range(5))
+    path, partition = client.consumer(topic), {"topic": topic, "partition": 0}
+    client.ok("POST", f"{path}/assignments", {"partitions": [partition]})
+    client.ok("POST", f"{path}/positions", {"offsets": [{**partition, "offset": 3}]})
+    admin.delete_topics([topic])[topic].result(30)
+    eventually(lambda: client.code("GET", f"/topics/{topic}") == 40401)
+    admin.create_topics([NewTopic(topic, 1, 3)])[topic].result(30)
+    eventually(lambda: client.code("GET", f"/topics/{topic}") == 200)
+    client.produce(topic, range(10, 15))
+    assert eventually(lambda: client.poll(path))[0] == 10
+    client.ok("DELETE", path)
 
 
 def test_a_pattern_finds_a_new_topic_and_aborted_records_are_skipped(cluster):
